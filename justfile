@@ -51,23 +51,23 @@ soak *SCENARIOS: (build "--test" "vmtests")
 versions *VERSIONS: (build "--test" "vmtests")
     {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak every_version_of_kubernetes
 
-# The tests that need no cluster; more at once than there are cores, since much of their time is waiting
-test: build
-    RUST_TEST_THREADS="${RUST_TEST_THREADS:-8}" cargo test --quiet --locked
+# The tests that need no cluster, of every crate or of one: `just test verify`, `just test verify ledger`
+test CRATE="" *FILTERS: (build (if CRATE == "" { "--workspace" } else if CRATE == "regent" { "" } else { "--package regent-" + CRATE }))
+    RUST_TEST_THREADS="${RUST_TEST_THREADS:-8}" cargo test --quiet --locked --no-fail-fast {{ if CRATE == "" { "--workspace" } else if CRATE == "regent" { "" } else { "--package regent-" + CRATE } }} -- {{ FILTERS }}
 
 # Promises broken on purpose, one by one: the verdict must notice each
 sabotage:
-    cargo test --quiet --locked --lib -- verify::judge::sabotage
+    cargo test --quiet --locked --package regent-verify -- judge::sabotage
 
 # Mutants of what decides a verdict: its tests must notice each (cargo-mutants, hours; a part: `--shard 0/8`)
 mutants *ARGS:
-    cargo mutants {{ ARGS }} -- --locked --lib -- verify::judge verify::ledger verify::matrix verify::outage verify::probe verify::registers
+    cargo mutants --package regent-verify {{ ARGS }} -- --locked -- judge ledger matrix outage probe registers
 
 # Format and lints: Rust, shell and Go
 check:
-    cargo fmt --check
+    cargo fmt --all --check
     .ci/lint
-    cargo clippy --locked --all-targets -- -D warnings
+    cargo clippy --locked --workspace --all-targets -- -D warnings
 
 # The search for an order of calls beside porcupine's, on the same histories: generated ones, and those of evidence directories
 porcupine *EVIDENCE:
@@ -87,7 +87,7 @@ bench-scale RUNS="3" WORKERS="20": (build "--test" "vmtests")
 
 # The time and work of observing and planning 125, 250 and 500 nodes in memory
 bench-planning:
-    cargo test --quiet --locked --lib time_of_observing_and_planning -- --ignored --nocapture
+    cargo test --quiet --locked --package regent-reconcile time_of_observing_and_planning -- --ignored --nocapture
 
 # Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 35 minutes)
 bench-tuning: (soak "fastest_is_timed_beside_fast")
@@ -103,7 +103,7 @@ reproduce:
 
 # Accept what the snapshots show now; review the diff like code
 bless:
-    INSTA_UPDATE=always cargo test --quiet --locked
+    INSTA_UPDATE=always cargo test --quiet --locked --workspace
 
 # Write the JSON Schema of cluster.yaml and its reference anew
 schema:
@@ -111,7 +111,7 @@ schema:
 
 # Licences, sources and banned crates (needs cargo-deny; without the advisory database)
 deny:
-    cargo deny check bans licenses sources
+    cargo deny --workspace check bans licenses sources
 
 # The library's documentation
 doc:

@@ -1,4 +1,4 @@
-//! Cargo's build script: lists every file below `images/`, for `src/image/embedded.rs` to compile in. So a version of Kubernetes is added by
+//! Cargo's build script: lists every file below `images/`, for `src/store/image/embedded.rs` to compile in. So a version of Kubernetes is added by
 //! files alone.
 
 #![expect(clippy::print_stdout, reason = "Cargo reads it")]

@@ -1,6 +1,6 @@
 //! The paths and names that release 0.1.0 exported, kept so that programs written against it still compile.
 //!
-//! Code in this crate uses the current paths; `tests/layers.rs` checks that.
+//! Each module here re-exports one of `exports` or `ops`, and so makes nothing else public.
 
 pub use crate::clients::etcd;
 pub use crate::config as spec;

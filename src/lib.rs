@@ -28,34 +28,14 @@
 //! | [`config`] | The types and validation of `cluster.yaml`. |
 //!
 //! The paths of release 0.1.0, such as `regent::recipe` and `regent::spec`, remain as aliases.
+//!
+//! `cli` and `ops` are in this crate. The other modules re-export parts of `regent-model`, `regent-store` and so on. Those
+//! crates are not an interface, and may change in any release: depend on `regent` alone.
 
-// The test registry is shared with other test programs, and names this crate as they do.
-#[cfg(test)]
-extern crate self as regent;
-
-pub mod adopt;
 pub mod cli;
-pub mod clients;
-pub mod config;
-pub mod infra;
 pub mod ops;
-pub mod plan;
-pub mod reconcile;
-pub mod store;
-pub mod verify;
-
-mod certificate;
-pub mod event;
-mod fan_out;
-pub mod file;
-pub mod name;
-mod node_time;
-pub mod program;
-mod sha256;
-#[cfg(test)]
-mod skipped;
-mod text;
-pub mod xml;
 
 mod compat;
+mod exports;
 pub use compat::*;
+pub use exports::*;

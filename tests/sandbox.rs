@@ -2,15 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../src/skipped.rs"]
-mod skipped;
-
 use std::fs;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::event::Events;
 use regent::store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError};
+use regent_testing::skipped;
 
 /// Runs a script that writes `$1`.
 #[derive(Debug)]

@@ -2,6 +2,9 @@
 
 use std::net::SocketAddrV4;
 
+use regent_clients::kubernetes::{flag_list, split_flags};
+use regent_model::config::{Destination, FailureShare, is_settled, yaml};
+use regent_model::name::ClusterName;
 use serde_json::{Map, Value, json};
 
 use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE, KUBE_VIP};
@@ -9,9 +12,6 @@ use super::endpoint::ControlPlaneEndpoint;
 use super::limits::{Limit, Operation};
 use super::patches::Patched;
 use super::{AdoptError, COMPONENTS, Cluster, Inventory, static_pods, tuning};
-use crate::clients::kubernetes::{flag_list, split_flags};
-use crate::config::{Destination, FailureShare, is_settled, yaml};
-use crate::name::ClusterName;
 
 /// The name of a file, and its text.
 type File = (String, String);
@@ -32,7 +32,7 @@ pub struct Description {
 impl Cluster {
     /// Says what the cluster's volumes need on a new server, and offers the packages that its nodes have.
     fn needs_of_new_servers(&self) -> Vec<String> {
-        let needs = crate::clients::kubernetes::volume_needs(&self.volumes).into_iter();
+        let needs = regent_clients::kubernetes::volume_needs(&self.volumes).into_iter();
         let needs = needs.map(|need| format!("New servers need {need}."));
         let packages = self.package.iter().map(|package| {
             format!("Its kubelet is the package {package}. To give new nodes the same packages, add `packages: peers`.")
@@ -153,7 +153,8 @@ impl Cluster {
     }
 
     /// kubeadm's `clusterName` as a name for regent. Kubespray's `cluster.local` becomes `cluster-local`.
-    pub(crate) fn name(&self) -> Option<ClusterName> {
+    #[doc(hidden)]
+    pub fn name(&self) -> Option<ClusterName> {
         let own = self.text("/clusterName").unwrap_or_default().to_lowercase();
         let own = own.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let own = own.trim_start_matches(|it: char| !it.is_ascii_lowercase());

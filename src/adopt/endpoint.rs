@@ -2,10 +2,11 @@
 
 use std::net::Ipv4Addr;
 
+use regent_clients::kubernetes::is_loopback;
+use regent_model::config::EndpointName;
+
 use super::Cluster;
 use super::members::Member;
-use crate::clients::kubernetes::is_loopback;
-use crate::config::EndpointName;
 
 /// The control plane endpoint.
 pub(super) struct ControlPlaneEndpoint {

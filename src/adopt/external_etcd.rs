@@ -2,14 +2,14 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use regent_model::config::EtcdEndpoint;
+use regent_model::config::layout::ETCD_PORT;
 use serde_json::{Value, json};
 
 use super::limits::Limit;
 use super::limits::Operation::{JoinControlPlane, RemoveControlPlane, RemoveWorker};
 use super::members::Member;
 use super::{Cluster, static_pods};
-use crate::config::EtcdEndpoint;
-use crate::config::layout::ETCD_PORT;
 
 /// The keys of `etcd.external` that name files, and where regent copies those to a new node, below its certificates.
 const CLIENT_FILES: [(&str, &str); 3] = [

@@ -3,10 +3,10 @@
 //! A converter removes from its input what it carries over. Whatever remains is reported, so nothing is dropped
 //! silently.
 
-pub(crate) mod ansible;
+pub mod ansible;
 mod draft;
-pub(crate) mod kind;
-pub(crate) mod kubeadm;
+pub mod kind;
+pub mod kubeadm;
 #[cfg(test)]
 mod tests;
 
@@ -14,17 +14,16 @@ use std::fs::File;
 use std::io::{self, Read as _};
 
 use camino::{Utf8Path, Utf8PathBuf};
+pub use draft::{Draft, Omission};
+use regent_model::config::{self, Diagnostics, yaml};
 use serde_json::Value;
-
-use crate::config::{self, Diagnostics, yaml};
-pub(crate) use draft::{Draft, Omission};
 
 /// The maximum size of an input, in bytes. A large inventory's `--list` output has a few MiB.
 const MAX_BYTES: u64 = 16 << 20;
 
 /// A file to start from.
 #[derive(Debug)]
-pub(crate) enum Input {
+pub enum Input {
     /// The documents of a kubeadm configuration.
     Kubeadm(Vec<Value>),
     /// A kind configuration.
@@ -35,7 +34,8 @@ pub(crate) enum Input {
 
 /// Why a file cannot be converted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ImportError {
+#[doc(hidden)]
+pub enum ImportError {
     #[error("cannot read {0}")]
     Read(Utf8PathBuf, #[source] io::Error),
     #[error("{0} is larger than 16 MiB")]
@@ -64,7 +64,7 @@ pub(crate) enum ImportError {
 
 impl Input {
     /// Reads a file, and tells its format by its content.
-    pub(crate) fn read(path: &Utf8Path) -> Result<Self, ImportError> {
+    pub fn read(path: &Utf8Path) -> Result<Self, ImportError> {
         if path.is_dir() {
             return Ok(Self::Inventory);
         }

@@ -8,10 +8,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Destination, Jump, MachineAddress, SshSpec, ValueError};
 use serde_json::Value;
 use tokio::process::Command;
-
-use crate::config::{Destination, Jump, MachineAddress, SshSpec, ValueError};
 
 /// An inventory plugin may query a cloud.
 const ANSIBLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -165,7 +164,7 @@ impl Inventory {
         let mut ssh = self.given.clone();
         if let (None, Some(key)) = (&ssh.key, said("private_key_file").transpose()) {
             // Ansible resolves the path against the working directory.
-            ssh.key = Some(crate::file::key_path(".".into(), key?.as_ref()));
+            ssh.key = Some(regent_model::file::key_path(".".into(), key?.as_ref()));
         }
         if ssh.jump.is_none() {
             let arguments = [said("args")?, said("common_args")?, said("extra_args")?];

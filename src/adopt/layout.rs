@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use ipnet::Ipv4Net;
+use regent_model::config::layout::{API_PORT, CERTIFICATES_DIR, DNS_DOMAIN, ETCD_DATA_DIR};
 use serde_json::{Map, Value, json};
 
 use super::limits::Limit;
 use super::members::Member;
 use super::{Cluster, static_pods};
-use crate::config::layout::{API_PORT, CERTIFICATES_DIR, DNS_DOMAIN, ETCD_DATA_DIR};
 
 /// kubeadm's default `imageRepository`.
 const REPOSITORY: &str = "registry.k8s.io";

@@ -5,6 +5,10 @@ mod flags;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use regent_clients::kubernetes::is_loopback;
+use regent_model::config::{EndpointName, KubernetesVersion};
+use regent_model::event::abridged;
+use regent_reconcile::Refusal;
 use serde::{Deserialize, Serialize};
 
 use self::Operation::{
@@ -13,15 +17,12 @@ use self::Operation::{
 };
 use super::members::Member;
 use super::{Cluster, static_pods};
-use crate::clients::kubernetes::is_loopback;
-use crate::config::{EndpointName, KubernetesVersion};
-use crate::event::abridged;
-use crate::reconcile::Refusal;
 
 /// Something that regent does to a cluster. Backups, `status`, `doctor` and `probe` are never ruled out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Operation {
+#[doc(hidden)]
+pub enum Operation {
     JoinWorker,
     JoinControlPlane,
     RemoveWorker,
@@ -77,17 +78,22 @@ impl fmt::Display for Operation {
 /// A property of a cluster that rules out some operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Limit {
-    pub(crate) operations: BTreeSet<Operation>,
-    pub(crate) cause: String,
-    pub(crate) way_out: String,
-    pub(crate) kind: LimitKind,
+pub struct Limit {
+    #[doc(hidden)]
+    pub operations: BTreeSet<Operation>,
+    #[doc(hidden)]
+    pub cause: String,
+    #[doc(hidden)]
+    pub way_out: String,
+    #[doc(hidden)]
+    pub kind: LimitKind,
 }
 
 /// A way to lift a limit, apart from a change to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum LimitKind {
+#[doc(hidden)]
+pub enum LimitKind {
     Fixed,
     /// The user may accept it with `--skip-check peers`.
     Skippable,
@@ -119,7 +125,8 @@ impl Limit {
     }
 
     /// The refusal of those of the `wanted` operations that this limit rules out, if any.
-    pub(crate) fn refusal(&self, wanted: &BTreeSet<Operation>) -> Option<Refusal> {
+    #[doc(hidden)]
+    pub fn refusal(&self, wanted: &BTreeSet<Operation>) -> Option<Refusal> {
         let refused = &self.operations & wanted;
         (!refused.is_empty()).then(|| Refusal {
             node: None,
@@ -129,7 +136,8 @@ impl Limit {
     }
 
     /// The operations, to follow "cannot".
-    pub(crate) fn ruled_out(&self) -> String {
+    #[doc(hidden)]
+    pub fn ruled_out(&self) -> String {
         in_words(&self.operations)
     }
 }
@@ -146,7 +154,7 @@ fn in_words(operations: &BTreeSet<Operation>) -> String {
 }
 
 /// The limit of a version that regent cannot install, and whose kubeadm does not read regent's configuration.
-pub(crate) fn too_old(version: KubernetesVersion) -> Limit {
+pub fn too_old(version: KubernetesVersion) -> Limit {
     let range = KubernetesVersion::range();
     Limit::read_only(
         format!("it runs Kubernetes {version}, and regent changes only {range}"),
@@ -159,7 +167,8 @@ const MAX_NAMED: usize = 3;
 
 impl Cluster {
     /// Every limit of the cluster.
-    pub(crate) fn limits(&self) -> Vec<Limit> {
+    #[doc(hidden)]
+    pub fn limits(&self) -> Vec<Limit> {
         let (members, _) = self.members();
         let mut limits = self.version_limits();
         limits.extend(runtime_limits(&members));

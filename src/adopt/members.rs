@@ -2,12 +2,12 @@
 
 use std::net::Ipv4Addr;
 
+use regent_model::config::{Destination, MAX_WORKERS, MachineAddress, SshSpec};
+use regent_model::name::NodeName;
+use regent_model::plan::CONTROL_PLANE;
 use serde_json::{Map, Value, json};
 
 use super::{Cluster, Inventory, InventoryError, static_pods};
-use crate::config::{Destination, MAX_WORKERS, MachineAddress, SshSpec};
-use crate::name::NodeName;
-use crate::plan::CONTROL_PLANE;
 
 /// A Node as the file has it.
 pub(super) struct Member {

@@ -1,14 +1,14 @@
 //! Clusters for tests, as the output of the inspection script.
 
+use regent_clients::kubernetes::KubeadmSettings;
+use regent_model::config::{ClusterSpec, Driver, KubernetesVersion, Machine, load};
+use regent_model::plan::derive::{self, Servers};
+use regent_model::plan::{CONTROL_PLANE, Plan};
 use serde_json::{Map, Value, json};
 
 use super::limits::Operation;
 use super::static_pods::ADVERTISED;
 use super::{Cluster, Description, Inventory};
-use crate::clients::kubernetes::KubeadmSettings;
-use crate::config::{ClusterSpec, Driver, KubernetesVersion, Machine, load};
-use crate::plan::derive::{self, Servers};
-use crate::plan::{CONTROL_PLANE, Plan};
 
 const CONFIGURATION: &str = "apiServer:
   extraArgs:

@@ -1,11 +1,11 @@
 //! Checks an existing cluster's Secret encryption configuration. An API server without it cannot read Secrets, and
 //! writes them unencrypted.
 
+use regent_model::config::SECRETS_FLAG;
 use serde_json::{Map, Value};
 
 use super::Cluster;
 use super::limits::{Limit, LimitKind, Operation};
-use crate::config::SECRETS_FLAG;
 
 impl Cluster {
     pub(super) fn kms_limit(&self) -> Option<Limit> {

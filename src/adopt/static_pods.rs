@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use regent_model::config::{KubernetesVersion, parse_flag};
 use serde_json::{Map, Value};
-
-use crate::config::{KubernetesVersion, parse_flag};
 
 /// kubeadm's annotation with an API server's `ADDRESS:PORT`.
 pub(super) const ADVERTISED: &str =

@@ -2,13 +2,13 @@
 
 use camino::Utf8PathBuf;
 use clap::{ArgGroup, Args};
+use regent_model::config::Destination;
+use regent_model::name::ClusterName;
 
 use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::config::Destination;
-use crate::name::ClusterName;
 use crate::ops::adopt;
 
 /// Write a cluster.yaml for an existing kubeadm cluster, to manage it with regent

@@ -2,8 +2,7 @@
 
 use camino::Utf8PathBuf;
 use clap::Args;
-
-use crate::clients::kubernetes::Access;
+use regent_clients::kubernetes::Access;
 
 /// A cluster that regent need not manage.
 #[derive(Debug, Args)]

@@ -7,18 +7,18 @@ use std::sync::LazyLock;
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand};
+use regent_infra::host::user::User;
+use regent_infra::node::quoted;
+use regent_model::config::{KubernetesVersion, ValueError};
+use regent_model::file;
+use regent_store::image::LOCKED_VARIABLE;
 
 use super::{
     adopt, backup, completions, doctor, down, etcd, exec, help, init, kubeconfig, kubectl, lock,
     logs, man, node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema,
     snapshot, ssh, status, store, up, verify,
 };
-use crate::config::{KubernetesVersion, ValueError};
-use crate::file;
-use crate::infra::host::user::User;
-use crate::infra::node::quoted;
 use crate::ops::FILE_VARIABLE;
-use crate::store::image::LOCKED_VARIABLE;
 
 /// Parses a value in the syntax of `cluster.yaml`. The error says what is expected.
 pub(super) fn spelt<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {

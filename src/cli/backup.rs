@@ -2,12 +2,12 @@
 
 use camino::Utf8PathBuf;
 use clap::Args;
+use regent_model::event::mebibytes;
 use serde_json::json;
 
 use super::args::output;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::event::mebibytes;
 use crate::ops::backup::{self, Saved};
 
 /// Back up etcd and the cluster's keys

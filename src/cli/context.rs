@@ -4,19 +4,19 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use camino::Utf8Path;
+use regent_model::config::{Diagnostics, Machine};
+use regent_model::event::{Events, plain};
+use regent_model::name::ClusterName;
+use regent_model::plan::Plan;
+use regent_reconcile::{Preview, ReconcileError};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use super::args::Global;
 use super::failure::{Failure, Outcome};
 use super::show::{Show, colours};
-use crate::config::{Diagnostics, Machine};
-use crate::event::{Events, plain};
-use crate::name::ClusterName;
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{Frontend, LockMode, Session};
-use crate::plan::Plan;
-use crate::reconcile::{Preview, ReconcileError};
 
 /// What every command shares.
 #[derive(Debug)]

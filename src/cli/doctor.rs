@@ -5,15 +5,15 @@ use std::fmt::Write;
 
 use camino::Utf8PathBuf;
 use clap::Args;
+use regent_infra::host_checks::{Finding, State};
+use regent_model::config::Destination;
+use regent_verify::availability::ClusterFinding;
 
 use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::config::Destination;
-use crate::infra::host_checks::{Finding, State};
 use crate::ops::{CommandError, doctor};
-use crate::verify::availability::ClusterFinding;
 
 /// The most predictions of one kind that the table shows.
 const MAX_SHOWN: usize = 10;

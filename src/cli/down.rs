@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use clap::Args;
+use regent_model::name::{ClusterName, NodeName};
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::name::{ClusterName, NodeName};
 use crate::ops::down;
 
 /// Delete the cluster and its data

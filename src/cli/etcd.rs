@@ -1,11 +1,11 @@
 //! `regent etcd`
 
 use clap::{Args, Subcommand};
+use regent_model::event::mebibytes;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::event::mebibytes;
 use crate::ops::etcd;
 
 /// Maintain the cluster's etcd

@@ -4,11 +4,11 @@ use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 
 use clap::Args;
+use regent_infra::host_checks;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
-use crate::infra::host_checks;
 use crate::ops::programs::{self, Program};
 
 /// Run a program inside the lab's network, with KUBECONFIG set

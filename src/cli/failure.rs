@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 
+use regent_model::config::Diagnostics;
+use regent_model::event::plain;
 use serde::Serialize;
 use serde_json::json;
 
 use super::show::colours;
-use crate::config::Diagnostics;
-use crate::event::plain;
 
 /// The result of a command that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

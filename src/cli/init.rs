@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use camino::Utf8PathBuf;
 use clap::{ArgGroup, Args};
+use regent_model::config::Destination;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::config::Destination;
 use crate::ops::init;
 
 /// Write a commented cluster.yaml

@@ -1,14 +1,14 @@
 //! `regent kubeconfig`
 
 use clap::Args;
+use regent_model::config::Period;
+use regent_reconcile::ADMINISTRATORS;
 use serde_json::json;
 
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::Period;
 use crate::ops::kubeconfig;
-use crate::reconcile::ADMINISTRATORS;
 
 /// Print the admin kubeconfig, or issue an expiring one for a user
 ///

@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 
-use crate::event::chain;
-use crate::infra::lab::services::{SUBCOMMAND, log};
+use regent_infra::lab::services::{SUBCOMMAND, log};
+use regent_model::event::chain;
+
 use crate::ops::lab_service;
 
 /// Runs the service that the arguments name, and returns the exit code. Returns `None` for any other command.

@@ -1,11 +1,11 @@
 //! `regent load`
 
 use clap::{Args, ValueEnum};
+use regent_model::event::abridged;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::event::abridged;
 use crate::ops::load::{self, Origin};
 
 /// Load container images onto every node

@@ -1,11 +1,11 @@
 //! `regent lock`
 
 use clap::Args;
+use regent_model::config::KubernetesVersion;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::KubernetesVersion;
 use crate::ops::lock_file::{self, LockCheck};
 
 /// Check or update the lock file

@@ -2,8 +2,7 @@
 
 use camino::Utf8PathBuf;
 use clap::Args;
-
-use crate::config::{Destination, Jump, SshSpec};
+use regent_model::config::{Destination, Jump, SshSpec};
 
 /// The SSH settings that `[USER@]HOST[:PORT]` cannot express.
 #[derive(Debug, Args)]

@@ -1,10 +1,10 @@
 //! `regent logs`
 
 use clap::Args;
+use regent_model::name::NodeName;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::name::NodeName;
 use crate::ops;
 
 /// Show a node's journal

@@ -4,13 +4,13 @@ use std::str::FromStr;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use regent_infra::fault::{Fault, Parameter};
+use regent_model::name::{NameError, NodeName};
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::verify::fault::{arguments, flag};
-use crate::infra::fault::{Fault, Parameter};
-use crate::name::{NameError, NodeName};
 use crate::ops::{self, node::NodeOperation};
 
 /// Inject a fault into a node without load, or revert it
@@ -244,8 +244,8 @@ mod tests {
     fn master_and_worker_are_long_names() {
         let meant = |text: &str, nodes: &[&str]| {
             let arg: NodeArg = text.parse().unwrap();
-            let plan = crate::plan::derive::tests::planned(|_| {});
-            let adopted = |name: &&str| crate::plan::NodePlan {
+            let plan = regent_model::fixture::planned(|_| {});
+            let adopted = |name: &&str| regent_model::plan::NodePlan {
                 name: name.parse().unwrap(),
                 number: 0,
                 ..plan.nodes[0].clone()

@@ -1,8 +1,7 @@
 //! The options with which a user overrides the preflight.
 
 use clap::{Args, ValueEnum};
-
-use crate::infra::site::{Overrides, SkippableCheck};
+use regent_infra::site::{Overrides, SkippableCheck};
 
 #[derive(Debug, Args)]
 pub(super) struct OverrideArgs {

@@ -2,13 +2,13 @@
 
 use camino::Utf8PathBuf;
 use clap::Args;
+use regent_model::config::{Connect, DriverChoice, DriverDecision, Machine};
+use regent_model::plan;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::{Connect, DriverChoice, DriverDecision, Machine};
 use crate::ops;
-use crate::plan;
 
 /// Show the nodes, addresses, files and steps of a new cluster
 ///

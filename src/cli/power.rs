@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use clap::Args;
+use regent_model::name::ClusterName;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::name::ClusterName;
 use crate::ops::power::{self, Switched};
 
 /// Shut a lab down, and keep its data

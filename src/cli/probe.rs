@@ -2,15 +2,15 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use regent_model::config::{Limit, parse_label};
+use regent_verify::{self as verify, Operation, Watched};
 
 use super::any_cluster::AnyCluster;
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::verify::outcome;
-use crate::config::{Limit, parse_label};
 use crate::ops;
-use crate::verify::{self, Operation, Watched};
 
 /// Measure the API outage of any cluster while you work on it
 ///

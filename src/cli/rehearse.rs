@@ -3,6 +3,7 @@
 use camino::Utf8PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use regent_model::config::{KubernetesVersion, Limit};
 
 use super::args::spelt;
 use super::context::Context;
@@ -10,7 +11,6 @@ use super::failure::{Failure, Outcome};
 use super::restore::FromBackup;
 use super::verify::fault::FaultArgs;
 use super::verify::show_run;
-use crate::config::{KubernetesVersion, Limit};
 use crate::ops::rehearse::{self, Request, Subject};
 
 /// The word that stands for `regent up` with the Kubernetes version of `--to`.
@@ -72,7 +72,7 @@ fn pinned_version(text: &str) -> Result<KubernetesVersion, String> {
     }
     let pinned = crate::ops::patch_release::pinned(version, ".".into());
     Ok(pinned
-        .map_err(|error| crate::event::chain(&error))?
+        .map_err(|error| regent_model::event::chain(&error))?
         .unwrap_or(version))
 }
 

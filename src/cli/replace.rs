@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use clap::Args;
+use regent_model::name::NodeName;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
 use super::show::duration;
-use crate::name::NodeName;
 use crate::ops::replace;
 
 /// Recreate a node with an empty disk

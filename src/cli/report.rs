@@ -2,12 +2,12 @@
 
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::{Args, Subcommand};
+use regent_verify::{self as verify, Matrix};
 use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::verify::{self, Matrix};
 
 /// Browse and compare the reports of `regent verify`
 #[derive(Debug, Args)]

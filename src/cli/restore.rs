@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use camino::Utf8PathBuf;
 use clap::Args;
+use regent_model::name::NodeName;
+use regent_reconcile::{self as reconcile, Survivor};
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::name::NodeName;
 use crate::ops::{BackupSource, restore};
-use crate::reconcile::{self, Survivor};
 
 /// Recover a cluster whose etcd has permanently lost its quorum
 ///

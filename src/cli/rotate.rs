@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 use jiff::SignedDuration;
+use regent_model::config::long_duration;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::long_duration;
 use crate::ops::rotate;
 
 /// Rotate the CAs, the Secrets encryption key or the service account key

@@ -4,15 +4,15 @@ use std::ffi::OsString;
 
 use camino::Utf8PathBuf;
 use clap::Parser;
+use regent_infra::host::directories::canonical;
+use regent_model::program;
+use regent_store::image::LOCKED_VARIABLE;
 
 use super::args::{Cli, Command, Global, TWIN};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
 use super::show::{OutputFormat, Show};
-use crate::infra::host::directories::canonical;
-use crate::program;
-use crate::store::image::LOCKED_VARIABLE;
 
 /// Parses `args`, runs the command, reports any error, and returns the process's exit code.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {

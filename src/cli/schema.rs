@@ -1,10 +1,10 @@
 //! `regent schema`
 
 use clap::Args;
+use regent_model::config;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config;
 
 /// Print the JSON Schema of cluster.yaml
 #[derive(Debug, Args)]

@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use regent_model::name::SnapshotName;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::name::SnapshotName;
 use crate::ops::snapshot;
 
 /// Save and restore the state of a whole lab
@@ -117,9 +117,9 @@ fn list(context: &Context) -> Result<Outcome, Failure> {
 #[cfg(test)]
 mod tests {
     use camino::Utf8Path;
+    use regent_infra::lab::{self, LabPaths};
 
     use super::*;
-    use crate::infra::lab::{self, LabPaths};
 
     /// The hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
     #[test]

@@ -1,11 +1,11 @@
 //! `regent ssh`
 
 use clap::Args;
+use regent_model::name::NodeName;
 
 use super::context::Context;
 use super::exec::{PassVerboseOn, become_program};
 use super::failure::{Failure, Outcome};
-use crate::name::NodeName;
 use crate::ops::programs;
 
 /// Log in to a node, or run a command on it

@@ -1,14 +1,14 @@
 //! `regent status`
 
 use clap::Args;
+use regent_infra::lab::ActiveFault;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
+use regent_reconcile as reconcile;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::infra::lab::ActiveFault;
-use crate::name::NodeName;
 use crate::ops::{self, Report};
-use crate::plan::NodeRole;
-use crate::reconcile;
 
 /// Show the nodes, the load balancer's backends and the etcd members
 ///

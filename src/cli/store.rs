@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use camino::Utf8PathBuf;
 use clap::{Args, Subcommand};
+use regent_model::config::{BinaryCache, ValueError};
+use regent_model::event::mebibytes;
+use regent_store::Checked;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::{BinaryCache, ValueError};
-use crate::event::mebibytes;
 use crate::ops::store;
 use crate::ops::store_transfer::{self, Transfer};
-use crate::store::Checked;
 
 /// Manage the store of built and downloaded artifacts
 #[derive(Debug, Args)]

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use clap::Args;
+use regent_model::name::NodeName;
 use serde_json::json;
 
 use super::context::Context;
@@ -10,7 +11,6 @@ use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
 use super::restore::{AcceptDataLoss, FromBackup};
 use super::show::duration;
-use crate::name::NodeName;
 use crate::ops::up;
 
 /// Create the cluster, or change and repair it to match cluster.yaml

@@ -6,19 +6,19 @@ pub(super) mod fault;
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use regent_model::config::Limit;
+use regent_model::name::{ClusterName, SnapshotName};
+use regent_verify::{self as verify, Ruling, Scenario, Shard, Verdict};
 use serde_json::json;
 
 use self::fault::FaultArgs;
 use super::args::{output, spelt};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::Limit;
-use crate::name::{ClusterName, SnapshotName};
 use crate::ops;
 use crate::ops::verify::matrix::{self, Source};
 use crate::ops::verify::series::{self, Finding};
 use crate::ops::verify::{Options, Run};
-use crate::verify::{self, Ruling, Scenario, Shard, Verdict};
 
 /// Inject a fault under load, measure the outage, and give a verdict
 ///

@@ -1,12 +1,10 @@
-//! The Kubernetes client for orchestration, and the only user of `kube`. The probes of [`crate::verify`] speak HTTP
+//! The Kubernetes client for orchestration, and the only user of `kube`. The probes of [`regent_verify`] speak HTTP
 //! themselves, because a library's pooling and retries would hide what they measure.
 
 mod access;
 mod addons;
 mod admission;
 mod apply;
-#[cfg(test)]
-pub(crate) mod authority;
 mod backends;
 mod configuration;
 mod endpoint;
@@ -35,35 +33,33 @@ mod tokens;
 mod volumes;
 
 pub use access::Access;
-pub(crate) use admission::{DryRun, Rejection};
-pub(crate) use backends::Backends;
+pub use admission::{DryRun, Rejection};
+pub use backends::Backends;
 pub use configuration::KubeadmSettings;
-pub(crate) use configuration::owners::{flag_list, split_flags};
-pub(crate) use endpoint::is_loopback;
+pub use configuration::owners::{flag_list, split_flags};
+pub use endpoint::is_loopback;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};
 pub use error::KubernetesError;
 use error::failed;
-pub(crate) use error::server_message;
-pub(crate) use eviction::VERIFICATION;
+pub use error::server_message;
+pub use eviction::VERIFICATION;
 pub use eviction::{Fate, HostedPod, Leaving};
 use expiry::Expiry;
-pub(crate) use expiry::check_admin_kubeconfig;
+pub use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
-pub(crate) use forwarded::forwarded_kubeconfig;
-pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
-pub(crate) use inventory::{HOSTNAME, Risk, RiskKind};
-pub(crate) use inventory::{HostNeed, Needed, Workloads, volume_needs};
+pub use forwarded::forwarded_kubeconfig;
+pub use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
+pub use inventory::{HOSTNAME, Risk, RiskKind};
+pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
-pub(crate) use peers::Peers;
-pub(crate) use pinned_clients::PinnedClient;
-pub(crate) use placement::{HeldLease, PlacedPod, PodQuery};
+pub use peers::Peers;
+pub use pinned_clients::PinnedClient;
+pub use placement::{HeldLease, PlacedPod, PodQuery};
 pub use removed::RemovedApi;
 pub use retry::patiently;
-#[cfg(test)]
-pub(crate) use serving::tests::request as serving_request;
 pub use status::{NodeStatus, PodStatus, Rollout};
 
 use std::collections::BTreeMap;
@@ -76,12 +72,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use kube::api::{Api, DeleteParams, ListParams, LogParams, Patch, PatchParams, Resource};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use regent_model::node_time;
+use regent_model::plan::Plan;
 use tower::buffer::BufferLayer;
 use tower::retry::RetryLayer;
 use tower::util::MapResultLayer;
-
-use crate::node_time;
-use crate::plan::Plan;
 
 /// A connection to the API server that did not answer within this time is dead: the load balancer drops sessions
 /// to a dead control-plane node after 1 to 2 s, and kube's own default is to wait for ever.

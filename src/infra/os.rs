@@ -5,15 +5,9 @@
 macro_rules! script {
     () => {
         concat!(
-            include_str!(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/src/infra/os/family.sh"
-            )),
-            include_str!(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/src/infra/os/debian.sh"
-            )),
-            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/infra/os/rhel.sh")),
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/os/family.sh")),
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/os/debian.sh")),
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/os/rhel.sh")),
         )
     };
 }
@@ -21,11 +15,11 @@ macro_rules! script {
 pub(crate) use script;
 
 /// Shell text that defines `os FUNCTION ARGUMENT…` for the server that runs it.
-pub(crate) const SCRIPT: &str = script!();
+pub const SCRIPT: &str = script!();
 
 /// A family of Linux distributions.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Family {
+pub struct Family {
     /// The supported distributions, by their `ID` in os-release(5), with their versions.
     systems: &'static [(&'static str, &'static [&'static str])],
     /// The package manager's command.
@@ -36,7 +30,8 @@ pub(crate) struct Family {
     pub(crate) is_tested: bool,
 }
 
-pub(crate) const DEBIAN: Family = Family {
+#[doc(hidden)]
+pub const DEBIAN: Family = Family {
     systems: &[("debian", &["12", "13"]), ("ubuntu", &["24.04", "26.04"])],
     manager: "apt-get",
     iproute: "iproute2",
@@ -62,7 +57,7 @@ pub(crate) const FAMILIES: [&Family; 2] = [&DEBIAN, &RHEL];
 
 impl Family {
     /// Returns the family of a supported system, given as `ID VERSION_ID`: `debian 13`, `rocky 9.4`.
-    pub(crate) fn of(system: &str) -> Option<&'static Self> {
+    pub fn of(system: &str) -> Option<&'static Self> {
         let (id, version) = system.split_once(' ')?;
         let major = version.split_once('.').map_or(version, |(major, _)| major);
         let is_it = |(known, versions): &(&str, &[&str])| {
@@ -92,7 +87,7 @@ impl Family {
     }
 
     /// Returns the command with which an administrator installs packages.
-    pub(crate) fn install_command(&self, packages: &str) -> String {
+    pub fn install_command(&self, packages: &str) -> String {
         format!("{} install {packages}", self.manager)
     }
 

@@ -12,23 +12,23 @@ mod platform;
 mod reached;
 mod ssh_session;
 
-pub(crate) use describe::describe_with;
+pub use describe::describe_with;
 pub use describe::{DescribeError, describe};
 pub use fix::fix;
-pub(crate) use host::{host_obstacles, minimum_containerd};
+pub use host::{host_obstacles, minimum_containerd};
 pub use interface::Interface;
-pub(crate) use look::{LOG_IN, look_at_nodes_with};
+pub use look::{LOG_IN, look_at_nodes_with};
 pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
-pub(crate) use reached::host_name;
+pub use reached::host_name;
 pub use reached::{answers, lets_in};
-pub(crate) use ssh_session::run;
+pub use ssh_session::run;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
+use crate::host_checks::{Finding, State, doubtful, finding, fine, missing};
 
 /// kubeadm's minimum for a control-plane node (`ControlPlaneNumCPU` in its `app/preflight`).
 const MIN_CPUS: u64 = 2;

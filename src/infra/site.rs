@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 use tokio_util::sync::CancellationToken;
 
-use crate::event::Events;
-use crate::infra::lab::{Lab, Record};
-use crate::infra::node::{Node, NodeError, pool};
-use crate::infra::provider::{self, Provider, ProviderError};
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan, Plan};
+use crate::lab::{Lab, Record};
+use crate::node::{Node, NodeError, pool};
+use crate::provider::{self, Provider, ProviderError};
 
 /// A lab whose nodes can be reached. Cheap to clone, except for the plan.
 #[derive(Debug, Clone)]
@@ -76,11 +76,11 @@ pub enum SiteError {
 
 impl Site {
     /// Returns where the binaries and images of regent's own nodes came from, or `None` if there is no such node.
-    pub(crate) fn source(&self) -> Option<crate::config::Source> {
+    pub fn source(&self) -> Option<regent_model::config::Source> {
         let mut nodes = self.plan.nodes.iter();
         let has_image =
             !self.parts.is_empty() && nodes.any(|node| node.kind().is_installed_by_regent());
-        has_image.then(|| crate::store::image::source_of(&self.parts))
+        has_image.then(|| regent_store::image::source_of(&self.parts))
     }
 
     /// Connects to the lab's libvirt and describes every node of the plan; no node need be there yet. Runs on the
@@ -159,7 +159,8 @@ impl Site {
     }
 
     /// Whether the cluster was adopted, and so has its own images and settings that `cluster.yaml` lacks.
-    pub(crate) fn is_adopted(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_adopted(&self) -> bool {
         self.plan.adopted().next().is_some() || self.lab.with_record(Record::is_adopted)
     }
 }

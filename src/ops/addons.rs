@@ -3,15 +3,15 @@
 use std::fs::{self, File};
 
 use camino::Utf8Path;
+use regent_infra::lab::{LabPaths, Record};
+use regent_infra::provider::Capabilities;
+use regent_model::event::chain;
+use regent_model::plan::Plan;
+use regent_model::sha256::Sha256;
+use regent_store::image::{ImageError, NodeImage};
+use regent_store::{Store, StoreError, at};
 
 use super::{CommandError, Session};
-use crate::event::chain;
-use crate::infra::lab::{LabPaths, Record};
-use crate::infra::provider::Capabilities;
-use crate::plan::Plan;
-use crate::sha256::Sha256;
-use crate::store::image::{ImageError, NodeImage};
-use crate::store::{Store, StoreError, at};
 
 /// Builds the add-ons' images, and records their archives in the plan. Recreated nodes get them from there.
 pub(crate) fn prepare(
@@ -69,9 +69,10 @@ pub(super) fn retain(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::Events;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::event::Events;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn collection_keeps_the_images_of_every_plan_until_the_lab_is_gone() {

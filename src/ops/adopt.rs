@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use camino::{Utf8DirEntry, Utf8Path, Utf8PathBuf};
+use regent_adopt::limits::Limit;
+use regent_adopt::{self as adopt, Cluster, Description, Inventory};
+use regent_clients::kubernetes::Access;
+use regent_infra::lab::{Lab, Record};
+use regent_infra::site::Site;
+use regent_model::config::{Destination, Machine, SshSpec};
+use regent_model::event::abridged;
+use regent_model::file;
+use regent_model::name::ClusterName;
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, Preview};
 use serde::Serialize;
 
 use super::{CommandError, Session, limits, pinned_clients, servers};
-use crate::adopt::limits::Limit;
-use crate::adopt::{self, Cluster, Description, Inventory};
-use crate::clients::kubernetes::Access;
-use crate::config::{Destination, Machine, SshSpec};
-use crate::event::abridged;
-use crate::file;
-use crate::infra::lab::{Lab, Record};
-use crate::infra::site::Site;
-use crate::name::ClusterName;
-use crate::plan::Plan;
-use crate::reconcile::{self, Preview};
 
 const INTERRUPTED: &str = "the cluster was not changed; run `regent adopt` again to resume";
 

@@ -1,17 +1,17 @@
 //! `regent backup`: makes a backup through a control-plane node, and writes it to this machine.
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::{LabPaths, Record};
+use regent_model::config::{Architecture, KubernetesVersion};
+use regent_model::event::chain;
+use regent_model::file;
+use regent_model::name::NodeName;
+use regent_model::program;
+use regent_reconcile::assembled::{self, Assembled};
+use regent_reconcile::{self as reconcile, Backup};
+use regent_store::image::HostPart;
 
 use super::{CommandError, LockMode, Opened, Session, on_own_thread};
-use crate::config::{Architecture, KubernetesVersion};
-use crate::event::chain;
-use crate::file;
-use crate::infra::lab::{LabPaths, Record};
-use crate::name::NodeName;
-use crate::program;
-use crate::reconcile::assembled::{self, Assembled};
-use crate::reconcile::{self, Backup};
-use crate::store::image::HostPart;
 
 const INTERRUPTED: &str = "the unfinished backup is not usable; run `regent backup` again";
 

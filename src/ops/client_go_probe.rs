@@ -2,12 +2,12 @@
 //! earlier releases lack it.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::chain;
+use regent_model::plan::Plan;
+use regent_store::image::{ClientGoProbe, realise_client_go_probe};
 
 use super::store::{finish_building, on_store};
 use super::{CommandError, Session};
-use crate::event::chain;
-use crate::plan::Plan;
-use crate::store::image::{ClientGoProbe, realise_client_go_probe};
 
 /// Builds or downloads the image's archives. If that fails and no budget needs the probe, warns and returns none.
 pub(super) fn build(

@@ -7,17 +7,17 @@ use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};
 
 use camino::{Utf8Path, Utf8PathBuf};
-
-use crate::config::yaml::{self, Value};
-use crate::config::{
+use regent_infra::lab::LabError;
+use regent_model::config::yaml::{self, Value};
+use regent_model::config::{
     self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, KubernetesVersion, Machine,
     Overrides,
 };
-use crate::infra::lab::LabError;
-use crate::name::ClusterName;
+use regent_model::name::ClusterName;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_model::plan::{KUBERNETES, Plan};
+
 use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
-use crate::plan::derive::{self, ReferencedFiles};
-use crate::plan::{KUBERNETES, Plan};
 
 /// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
@@ -161,7 +161,7 @@ impl ClusterFile {
         let registries = plan.registries.values_mut();
         let keys = keys.chain(&mut plan.sources.downloads.ca_file);
         for key in keys.chain(registries.flat_map(config::RegistrySpec::files_mut)) {
-            *key = crate::file::key_path(&path.with_file_name(""), key);
+            *key = regent_model::file::key_path(&path.with_file_name(""), key);
         }
         let written = top_level_values(&text, KUBERNETES);
         let version = overrides.get(KUBERNETES).or(written.first());

@@ -4,6 +4,22 @@ use std::error::Error;
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_adopt::import::ImportError;
+use regent_adopt::{AdoptError, InventoryError};
+use regent_clients::kubernetes::KubernetesError;
+use regent_infra::lab::LabError;
+use regent_infra::node::NodeError;
+use regent_infra::provider::ProviderError;
+use regent_infra::server_checks::{DescribeError, LookError};
+use regent_infra::site::SiteError;
+use regent_model::file::ReadError;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_model::plan::derive::{NoTwin, ServerConflict};
+use regent_model::plan::render::FilesError;
+use regent_reconcile::{BackupError, ReconcileError};
+use regent_store::StoreError;
+use regent_store::image::{ImageError, LockError, NewVersionError, ResolveError};
 
 use super::OpsError;
 use super::adopt::AdoptRefusal;
@@ -15,23 +31,7 @@ use super::kubeconfig::AdminKubeconfigError;
 use super::restore::VersionMismatch;
 use super::rollback::RollbackError;
 use super::up::{LostServerError, UpError};
-use crate::adopt::import::ImportError;
-use crate::adopt::{AdoptError, InventoryError};
-use crate::clients::kubernetes::KubernetesError;
-use crate::file::ReadError;
-use crate::infra::lab::LabError;
-use crate::infra::node::NodeError;
-use crate::infra::provider::ProviderError;
-use crate::infra::server_checks::{DescribeError, LookError};
-use crate::infra::site::SiteError;
-use crate::name::NodeName;
 use crate::ops::ownership::OwnershipError;
-use crate::plan::Plan;
-use crate::plan::derive::{NoTwin, ServerConflict};
-use crate::plan::render::FilesError;
-use crate::reconcile::{BackupError, ReconcileError};
-use crate::store::StoreError;
-use crate::store::image::{ImageError, LockError, NewVersionError, ResolveError};
 
 /// The state after an interrupt that came before the first change.
 pub(crate) const NOTHING_CHANGED: &str = "nothing was changed";
@@ -66,7 +66,7 @@ pub(crate) enum CommandError {
     #[error(
         "`kubeadm.kubeProxy: {0}` needs upstream's image, but this cluster's source is a build"
     )]
-    ProxyModeNotBuilt(crate::config::KubeProxyMode),
+    ProxyModeNotBuilt(regent_model::config::KubeProxyMode),
     #[error("the cluster's record names no node image")]
     NoImage,
     #[error("the lab has pulled no image through the image cache")]

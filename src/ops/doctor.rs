@@ -2,15 +2,15 @@
 
 use camino::Utf8Path;
 use jiff::Timestamp;
+use regent_clients::kubernetes::{Access, check_admin_kubeconfig};
+use regent_infra::host_checks::{self, Finding};
+use regent_infra::provider::examine_host;
+use regent_infra::server_checks;
+use regent_model::config::Destination;
+use regent_reconcile::{self as reconcile, ObserveTimeouts};
+use regent_verify::availability::{self, ClusterFinding};
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, ownership, servers};
-use crate::clients::kubernetes::{Access, check_admin_kubeconfig};
-use crate::config::Destination;
-use crate::infra::host_checks::{self, Finding};
-use crate::infra::provider::examine_host;
-use crate::infra::server_checks;
-use crate::reconcile::{self, ObserveTimeouts};
-use crate::verify::availability::{self, ClusterFinding};
 
 /// The result of checking the hosts that run labs.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
 //! `regent down`: removes a lab, whatever state it is in.
 
+use regent_infra::lab::{Lab, Record};
+use regent_infra::provider::Capabilities;
+use regent_model::name::{ClusterName, NodeName};
+
 use super::session::other_labs;
 use super::{CommandError, Session, resolve_node, servers};
-use crate::infra::lab::{Lab, Record};
-use crate::infra::provider::Capabilities;
-use crate::name::{ClusterName, NodeName};
 
 /// The options of `regent down`.
 #[derive(Debug)]

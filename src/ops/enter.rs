@@ -1,15 +1,15 @@
 //! Prepares a lab for reconciling: chooses and retains its node image, and refuses impossible plans before any change.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::lab::{Lab, LabPaths, LockFile, Record};
+use regent_model::config::KubernetesVersion;
+use regent_model::event::Events;
+use regent_model::plan::Plan;
+use regent_reconcile as reconcile;
+use regent_store::image::{self, Components, ImageError, Needs, NodeImage, Request};
 
 use super::error::describe_builder;
 use super::{OpsError, flags};
-use crate::config::KubernetesVersion;
-use crate::event::Events;
-use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
-use crate::plan::Plan;
-use crate::reconcile;
-use crate::store::image::{self, Components, ImageError, Needs, NodeImage, Request};
 
 /// The image that the lab's nodes already boot, if this regent and lock file would build a different one.
 ///
@@ -257,11 +257,12 @@ fn differing(recorded: &[(String, Utf8PathBuf)], wanted: &[(String, Utf8PathBuf)
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::recorded;
+    use regent_model::config::Versions;
+    use regent_model::fixture::planned;
+    use regent_store::Store;
+
     use super::*;
-    use crate::config::Versions;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
-    use crate::store::Store;
 
     /// A node recreated at the old version would not start with a flag of the new one. `sort` stands in for etcd.
     #[test]
@@ -281,7 +282,7 @@ mod tests {
         };
         let mut record = recorded(Some(&now), None);
         record.image = Some(image("/usr/bin/sort"));
-        crate::file::write_json(&paths.record(), &record).unwrap();
+        regent_model::file::write_json(&paths.record(), &record).unwrap();
         let wanted = planned(|spec| {
             spec.kubernetes = new;
             spec.kubeadm.extra_args.etcd = [("foo".to_owned(), "2".to_owned())].into();
@@ -315,7 +316,7 @@ mod tests {
 
         let mut record = recorded(Some(&plan), None);
         let write = |record: &Record| {
-            crate::file::write_json(&paths.record(), record).unwrap();
+            regent_model::file::write_json(&paths.record(), record).unwrap();
         };
         let made_of = |parts: &[(String, Utf8PathBuf)]| NodeImage {
             root: parts[0].1.clone(),

@@ -1,13 +1,12 @@
 //! Errors of opening, entering and saving a lab.
 
 use camino::Utf8PathBuf;
-
-use crate::config::KubernetesVersion;
-use crate::infra::fault::FaultError;
-use crate::infra::lab::{LabError, LockFile};
-use crate::name::{ClusterName, NodeName};
-use crate::reconcile::ReconcileError;
-use crate::store::image::ImageError;
+use regent_infra::fault::FaultError;
+use regent_infra::lab::{LabError, LockFile};
+use regent_model::config::KubernetesVersion;
+use regent_model::name::{ClusterName, NodeName};
+use regent_reconcile::ReconcileError;
+use regent_store::image::ImageError;
 
 /// Why a lab could not be opened, entered or saved. The cluster was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -56,9 +55,9 @@ pub enum OpsError {
     )]
     OtherSource {
         /// The source of the nodes' image.
-        now: crate::config::Source,
+        now: regent_model::config::Source,
         /// The source in `REGENT_SOURCE` or `cluster.yaml`.
-        wanted: crate::config::Source,
+        wanted: regent_model::config::Source,
     },
     /// The nodes' image is gone from the store, and this regent and lock file would build a different one.
     #[error(

@@ -1,7 +1,8 @@
 //! `regent etcd`: maintenance of the cluster's etcd.
 
+use regent_reconcile::{self as reconcile, Defragmented};
+
 use super::{CommandError, LockMode, Session};
-use crate::reconcile::{self, Defragmented};
 
 /// Compacts and defragments every member. Returns the members' sizes and the number of alarms cleared.
 pub(crate) fn defragment(session: &Session) -> Result<(Vec<Defragmented>, usize), CommandError> {

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
 use camino::Utf8Path;
-
-use crate::plan::Plan;
-use crate::store::image::NodeImage;
+use regent_model::plan::Plan;
+use regent_store::image::NodeImage;
 
 /// The message of each component that rejects its flags, after its key. A binary that cannot run here accepts all.
 pub(super) fn refused(image: &NodeImage, plan: &Plan) -> Vec<String> {
@@ -61,8 +60,9 @@ fn reason(stderr: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn each_component_s_error_line_is_found() {
@@ -144,7 +144,7 @@ exit 1
     fn kubelet_feature_gates_are_checked() {
         let scratch = tempfile::tempdir().unwrap();
         let kubelet = scratch.path().join("kubelet");
-        crate::program::make(&[(&kubelet, KUBELET)]);
+        regent_testing::write_scripts(&[(&kubelet, KUBELET)]);
         let image = image(&[("kubelet-1.37.2", kubelet.to_str().unwrap())]);
         let asked = |gate: &str| {
             let plan = planned(|spec| {

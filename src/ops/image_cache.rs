@@ -6,19 +6,19 @@ use std::fs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::lab::LabPaths;
+use regent_model::config::{Registries, RegistryTls};
+use regent_model::event::{Events, chain};
+use regent_model::file::write_json;
+use regent_model::plan::Plan;
+use regent_reconcile::image_cache::{HostSettings, RegistryEndpoint};
+use regent_store::image::{self, ImageError, Pins, Selector};
+use regent_store::image_cache::{ImageCache, ImageDigests};
+use regent_store::oci::{self, Endpoint, OciError};
+use regent_store::{Store, StoreError, StorePath, at, remove};
 use serde::Serialize;
 
 use super::{CommandError, LockMode, OpsError, Session};
-use crate::config::{Registries, RegistryTls};
-use crate::event::{Events, chain};
-use crate::file::write_json;
-use crate::infra::lab::LabPaths;
-use crate::plan::Plan;
-use crate::reconcile::image_cache::{HostSettings, RegistryEndpoint};
-use crate::store::image::{self, ImageError, Pins, Selector};
-use crate::store::image_cache::{ImageCache, ImageDigests};
-use crate::store::oci::{self, Endpoint, OciError};
-use crate::store::{Store, StoreError, StorePath, at, remove};
 
 /// The variables from which Go takes its proxy and its trusted CAs.
 const VARIABLES: [&str; 8] = [

@@ -9,12 +9,12 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_adopt::import::Omission;
+use regent_infra::server_checks;
+use regent_model::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
+use regent_model::plan::ElectionTimeout;
 
 use super::{CommandError, Session, newest_patch, servers};
-use crate::adopt::import::Omission;
-use crate::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
-use crate::infra::server_checks;
-use crate::plan::ElectionTimeout;
 pub(crate) use from::Inputs;
 
 pub(crate) const NOTHING_WRITTEN: &str = "no file was written";

@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_clients::kubernetes;
+use regent_infra::lab::LabPaths;
+use regent_model::file::ReadError;
+use regent_reconcile as reconcile;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
-use crate::clients::kubernetes;
-use crate::file::ReadError;
-use crate::infra::lab::LabPaths;
-use crate::reconcile;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdminKubeconfigError {

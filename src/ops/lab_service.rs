@@ -3,10 +3,9 @@
 use std::io;
 
 use camino::Utf8Path;
-
-use crate::infra::lab::access::port;
-use crate::infra::lab::egress::proxy;
-use crate::infra::lab::services::relay;
+use regent_infra::lab::access::port;
+use regent_infra::lab::egress::proxy;
+use regent_infra::lab::services::relay;
 
 /// Runs a service until it is killed.
 pub(crate) fn run(kind: &str, config: &Utf8Path) -> io::Result<()> {

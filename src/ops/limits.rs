@@ -8,16 +8,17 @@ use futures::future::select_ok;
 
 pub(super) use up::{Screened, refusals_of, screen_up};
 
+use regent_adopt as adopt;
+use regent_adopt::limits::{Limit, LimitKind, Operation, too_old};
+use regent_clients::kubernetes;
+use regent_infra::lab::LabPaths;
+use regent_infra::site::Site;
+use regent_model::file;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeRole, Plan};
+use regent_reconcile::{ReconcileError, Refusal};
+
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, on_own_thread};
-use crate::adopt;
-use crate::adopt::limits::{Limit, LimitKind, Operation, too_old};
-use crate::clients::kubernetes;
-use crate::file;
-use crate::infra::lab::LabPaths;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodeRole, Plan};
-use crate::reconcile::{ReconcileError, Refusal};
 
 /// Keeps the limits in the lab, for the time when the API does not answer.
 pub(super) fn remember(paths: &LabPaths, limits: &[Limit]) -> Result<(), CommandError> {

@@ -1,13 +1,13 @@
 //! `regent list`: the labs and clusters that regent manages, from their records. Contacts no node.
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::{self, LabPaths, Presence, Record};
+use regent_model::config::{Driver, KubernetesVersion};
+use regent_model::event::chain;
+use regent_model::name::{ClusterName, NodeName};
 use serde::Serialize;
 
 use super::{CommandError, Session, ownership};
-use crate::config::{Driver, KubernetesVersion};
-use crate::event::chain;
-use crate::infra::lab::{self, LabPaths, Presence, Record};
-use crate::name::{ClusterName, NodeName};
 
 /// One lab or cluster.
 #[derive(Debug, Serialize)]
@@ -63,10 +63,11 @@ fn entry(paths: &LabPaths) -> Option<Entry> {
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::{recorded, scratch};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::infra::lab::tests::{recorded, scratch};
     use crate::ops::{self, LockMode, OpsError};
-    use crate::plan::derive::tests::planned;
 
     /// The record's holder is this process, as after a reboot that gave its PID to another program.
     #[test]
@@ -74,7 +75,7 @@ mod tests {
         let (_directory, paths) = scratch();
         assert!(entry(&paths).is_none());
         let plan = planned(|_| {});
-        crate::file::write_json(&paths.record(), &recorded(Some(&plan), None)).unwrap();
+        regent_model::file::write_json(&paths.record(), &recorded(Some(&plan), None)).unwrap();
         let listed = entry(&paths).unwrap();
         assert_eq!((listed.state, listed.unfinished), ("stopped", false));
         assert_eq!(listed.kubernetes, Some(plan.kubernetes));

@@ -14,17 +14,17 @@ use std::fs;
 use camino::{Utf8Path, Utf8PathBuf};
 
 pub(crate) use error::LoadError;
+use regent_infra::lab::{LabPaths, Record};
+use regent_model::event::{abridged, chain};
+use regent_model::name::NodeName;
+use regent_model::plan::{ImageArchive, Plan};
+use regent_reconcile as reconcile;
+use regent_store::{at, remove};
 pub(crate) use source::Origin;
 use source::Source;
 
 use super::referenced_files::qualified_image_name;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Opened, Session};
-use crate::event::{abridged, chain};
-use crate::infra::lab::{LabPaths, Record};
-use crate::name::NodeName;
-use crate::plan::{ImageArchive, Plan};
-use crate::reconcile;
-use crate::store::{at, remove};
 
 const INTERRUPTED: &str = "some nodes may have the images; run the same command again";
 

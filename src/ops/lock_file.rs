@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
+use regent_model::config::KubernetesVersion;
+use regent_store::image::{self, Pins, Problem, Selector};
 use serde::Serialize;
 
 use super::{CommandError, NOTHING_CHANGED, Session, newest_patch};
-use crate::config::KubernetesVersion;
-use crate::store::image::{self, Pins, Problem, Selector};
 
 /// The result of checking the lock file.
 #[derive(Debug)]

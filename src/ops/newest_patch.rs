@@ -5,11 +5,12 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use regent_infra::lab::Record;
+use regent_model::config::{KubernetesVersion, Registries, Source, SourceSettings};
+use regent_model::event::{Events, chain};
+use regent_store::image::{self, Pins, Upstream, build_pins};
+
 use super::{CommandError, Session};
-use crate::config::{KubernetesVersion, Registries, Source, SourceSettings};
-use crate::event::{Events, chain};
-use crate::infra::lab::Record;
-use crate::store::image::{self, Pins, Upstream, build_pins};
 
 /// How long `regent init` waits for upstream.
 const INIT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -126,8 +127,9 @@ impl Update {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::http::Server;
+
     use super::*;
-    use crate::store::test_server::Server;
 
     #[test]
     fn pins_move_only_forward_and_survive_a_failed_lookup() {

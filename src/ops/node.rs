@@ -1,11 +1,12 @@
 //! The use case of `regent node`: inject a fault without load, start a node, or heal it.
 
+use regent_infra::fault::{self, Fault};
+use regent_infra::provider::Strength;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+
 use super::verify::VerificationError;
 use super::{LockMode, Session, resolve_on_site, site_node};
-use crate::infra::fault::{self, Fault};
-use crate::infra::provider::Strength;
-use crate::infra::site::Site;
-use crate::name::NodeName;
 
 /// What to do to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

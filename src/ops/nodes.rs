@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use regent_infra::node::Node;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::NodeImage;
+
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
-use crate::infra::node::Node;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::{NodePlan, Plan};
-use crate::store::image::NodeImage;
 
 /// Returns the name of the node that a user means. `master1` and `worker1` stand for `m1` and `w1`, and those for the
 /// host nodes with these numbers. A node's own name comes first.
@@ -98,4 +99,30 @@ pub(crate) fn journal(
         let journal = site_node(&site, &name)?.command(&command).run().await;
         journal.map_err(|error| CommandError::Journal(Box::new(error)))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use regent_model::config::{Driver, Machine, load};
+    use regent_model::plan::derive::{self, ReferencedFiles, Servers, assign};
+
+    use super::*;
+
+    #[test]
+    fn a_host_node_answers_to_its_short_name() {
+        let file = "apiVersion: regent/v1
+name: demo
+install: host
+controlPlane: {machines: [{address: 192.0.2.1, name: s1}, {address: 192.0.2.2, name: Db.Example.ORG}, {address: 192.0.2.3, name: s3}]}
+workers: {machines: [{address: 192.0.2.4, name: s4}]}
+loadBalancer: {on: controlPlane, address: 192.0.2.250}
+network: {cidr: 192.0.2.0/24}";
+        let spec = load(file, "", &Machine::default()).unwrap().spec;
+        let mut plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+        assign(&mut plan, &Servers::default()).unwrap();
+        for (typed, meant) in [("m2", "db.example.org"), ("worker1", "s4"), ("s3", "s3")] {
+            let name = resolve_node(typed.parse().unwrap(), &plan.nodes);
+            assert_eq!(name.as_str(), meant);
+        }
+    }
 }

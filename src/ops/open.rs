@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan, difference};
+use regent_reconcile as reconcile;
 
 use super::OpsError;
-use crate::infra::lab::{Lab, LabPaths, Record};
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan, difference};
-use crate::reconcile;
 
 /// Whether a command locks the lab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,10 +128,11 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::recorded;
+    use regent_model::config::Tuning;
+    use regent_model::fixture::planned as plan;
+
     use super::*;
-    use crate::config::Tuning;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned as plan;
 
     #[test]
     fn a_difference_is_described_in_one_line() {

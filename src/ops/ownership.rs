@@ -1,16 +1,16 @@
 //! Decides which commands need root, and keeps a user and root from each having a lab for the same cluster.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::host::directories::{ROOT_STATE, canonical};
+use regent_infra::host::user::User;
+use regent_infra::lab::{LabPaths, root_registration};
+use regent_infra::provider::Capabilities;
+use regent_model::config::{Driver, DriverDecision, Machine};
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::Plan;
 
 use super::cluster_file::ClusterFile;
 use super::{CommandError, Session};
-use crate::config::{Driver, DriverDecision, Machine};
-use crate::infra::host::directories::{ROOT_STATE, canonical};
-use crate::infra::host::user::User;
-use crate::infra::lab::{LabPaths, root_registration};
-use crate::infra::provider::Capabilities;
-use crate::name::{ClusterName, NodeName};
-use crate::plan::Plan;
 
 /// Why this user cannot work on a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -119,9 +119,10 @@ impl Session<'_> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::{Install, MachineSpec};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::{Install, MachineSpec};
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn only_nodes_that_boot_an_image_need_root() {

@@ -4,12 +4,12 @@
 //! until its own lock file pins a later one, so neither a new regent nor another working directory upgrades it.
 
 use camino::Utf8Path;
+use regent_infra::lab::Record;
+use regent_model::config::KubernetesVersion;
+use regent_store::image::{LockError, Pins};
 
 use super::cluster_file::ClusterFile;
 use super::{CommandError, Session};
-use crate::config::KubernetesVersion;
-use crate::infra::lab::Record;
-use crate::store::image::{LockError, Pins};
 
 impl Session<'_> {
     /// Replaces the built-in patch release in the plan of a file that leaves the patch open.
@@ -37,7 +37,7 @@ fn choose(
     let running = plans
         .map(|plan| plan.kubernetes)
         .rfind(|version| version.minor == built_in.minor);
-    let directories = [crate::file::directory(file), project].map(Utf8Path::canonicalize);
+    let directories = [regent_model::file::directory(file), project].map(Utf8Path::canonicalize);
     let is_own = matches!(&directories, [Ok(file), Ok(project)] if file.starts_with(project));
     let pinned = pinned(built_in, project)?.filter(|_| running.is_none() || is_own);
     Ok(pinned.max(running).unwrap_or(built_in))
@@ -55,9 +55,10 @@ pub(crate) fn pinned(
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::recorded;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
 
     /// Chooses the patch of `1.36` for `file`, with the lock file in `project`. An empty version is absent.
     fn chosen(pin: &str, [running, target]: [&str; 2], file: &str) -> String {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::clients::kubernetes::{Kubernetes, PinnedClient};
-use crate::config::Endpoint;
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::plan::Plan;
+use regent_clients::kubernetes::{Kubernetes, PinnedClient};
+use regent_infra::site::Site;
+use regent_model::config::Endpoint;
+use regent_model::event::chain;
+use regent_model::plan::Plan;
 
 /// Names each such workload of the cluster `now`, with the command that points it at the endpoint of `wanted`.
 pub(super) async fn warn(site: &Site, now: &Plan, wanted: &Plan) {

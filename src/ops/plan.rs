@@ -1,12 +1,12 @@
 //! `regent plan`: the steps and generated files of a new cluster.
 
 use camino::Utf8Path;
+use regent_model::file::remove_directory;
+use regent_model::name::NodeName;
+use regent_model::plan::{Plan, render};
+use regent_reconcile::{self as reconcile, Action};
 
 use super::CommandError;
-use crate::file::remove_directory;
-use crate::name::NodeName;
-use crate::plan::{Plan, render};
-use crate::reconcile::{self, Action};
 
 /// Describes each step that creates the plan's cluster from nothing.
 pub(crate) fn steps(plan: &Plan) -> Vec<String> {

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::join_all;
+use regent_infra::lab::{Lab, LabPaths, Presence, Record, access};
+use regent_infra::provider::{Capabilities, DomainState, Fault, ProviderError};
+use regent_infra::site::Site;
+use regent_model::event::{Event, chain};
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, Outcome, UpOptions};
+use regent_store::image::{self, NodeImage};
 
 use super::session::other_labs;
 use super::{CommandError, LockMode, OpsError, Session, on_own_thread};
-use crate::event::{Event, chain};
-use crate::infra::lab::{Lab, LabPaths, Presence, Record, access};
-use crate::infra::provider::{Capabilities, DomainState, Fault, ProviderError};
-use crate::infra::site::Site;
-use crate::name::{ClusterName, NodeName};
-use crate::plan::Plan;
-use crate::reconcile::{self, Outcome, UpOptions};
-use crate::store::image::{self, NodeImage};
 
 const STOP_INTERRUPTED: &str = "the data is kept; run `regent stop` again to finish";
 const START_INTERRUPTED: &str = "the data is kept; run `regent start` again to finish";
@@ -194,9 +194,10 @@ async fn shut_down(site: &Site, node: &NodeName, state: DomainState) -> Result<(
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::recorded;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
 
     /// An interrupted `start` has the recorded plan as its target. An interrupted `up` has another.
     #[test]

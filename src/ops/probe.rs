@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_clients::kubernetes::Access;
+use regent_verify::{self as verify, Probed, Watched};
+
 use super::Session;
 use super::verify::VerificationError;
-use crate::clients::kubernetes::Access;
-use crate::verify::{self, Probed, Watched};
 
 /// Probes the cluster. `labels` go on every object that the probes create.
 pub(crate) fn run(

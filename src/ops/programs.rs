@@ -4,17 +4,17 @@ use std::process::Command;
 use std::sync::Arc;
 
 use camino::Utf8Path;
+use regent_infra::lab::Lab;
+use regent_infra::site::SiteError;
+use regent_infra::{host_checks, provider};
+use regent_model::config::Architecture;
+use regent_model::file::write_whole;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan};
+use regent_model::program;
 
 use super::kubeconfig::warn_if_expired;
 use super::{CommandError, LockMode, Session, admin_kubeconfig, resolve_node};
-use crate::config::Architecture;
-use crate::file::write_whole;
-use crate::infra::lab::Lab;
-use crate::infra::site::SiteError;
-use crate::infra::{host_checks, provider};
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan};
-use crate::program;
 
 /// A command with `KUBECONFIG` set, ready for the user's arguments.
 #[derive(Debug)]

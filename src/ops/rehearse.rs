@@ -1,15 +1,15 @@
 //! The use case of `regent rehearse`: run a command or a fault under load on a twin of the cluster as it is now.
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::Record;
+use regent_model::config::{KubernetesVersion, Limit, Machine};
+use regent_model::plan::{Plan, derive, difference};
+use regent_reconcile as reconcile;
+use regent_verify::Scenario;
 
 use super::twin::{self, Twin};
 use super::verify::{Refusal, Run, VerificationError, run, target};
 use super::{BackupSource, OpsError, Session};
-use crate::config::{KubernetesVersion, Limit, Machine};
-use crate::infra::lab::Record;
-use crate::plan::{Plan, derive, difference};
-use crate::reconcile;
-use crate::verify::Scenario;
 
 /// What is rehearsed.
 #[derive(Debug, PartialEq, Eq)]
@@ -158,8 +158,9 @@ fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn a_target_that_no_twin_would_have_is_refused() {

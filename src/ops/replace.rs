@@ -1,13 +1,14 @@
 //! `regent replace`: recreates one node.
 
+use regent_infra::lab::Record;
+use regent_infra::site::Overrides;
+use regent_model::name::NodeName;
+use regent_reconcile::{self as reconcile, Preview};
+use regent_store::image::NodeImage;
+
 use super::nodes::known_node;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, limits};
-use crate::infra::lab::Record;
-use crate::infra::site::Overrides;
-use crate::name::NodeName;
 use crate::ops;
-use crate::reconcile::{self, Preview};
-use crate::store::image::NodeImage;
 
 const INTERRUPTED: &str = "progress is kept; run `regent up` to bring the node back";
 

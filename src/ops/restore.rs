@@ -4,16 +4,16 @@ use std::fs;
 use std::io::ErrorKind;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_adopt::limits::Operation;
+use regent_clients::kubernetes;
+use regent_infra::lab::Record;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, BackupError, OpenedBackup, Preview, Restored};
+use regent_store::image::NodeImage;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, known_nodes, limits};
-use crate::adopt::limits::Operation;
-use crate::clients::kubernetes;
-use crate::infra::lab::Record;
-use crate::name::NodeName;
 use crate::ops;
-use crate::plan::Plan;
-use crate::reconcile::{self, BackupError, OpenedBackup, Preview, Restored};
-use crate::store::image::NodeImage;
 
 const INTERRUPTED: &str =
     "progress is kept; run `regent restore` again to resume, or `regent up` once etcd has a quorum";

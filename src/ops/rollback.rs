@@ -1,10 +1,11 @@
 //! `regent rollback`: reconciles the cluster to the plan that it had before an unfinished `up`.
 
+use regent_infra::lab::Record;
+use regent_infra::site::Overrides;
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, UpOptions};
+
 use super::{CommandError, LockMode, Opened, Session};
-use crate::infra::lab::Record;
-use crate::infra::site::Overrides;
-use crate::plan::Plan;
-use crate::reconcile::{self, UpOptions};
 
 const INTERRUPTED: &str = "progress is kept; run `regent rollback` to resume, or `regent up` to apply the change after all";
 

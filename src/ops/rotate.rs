@@ -1,11 +1,11 @@
 //! `regent rotate`: replaces the cluster's CAs or keys.
 
 use jiff::SignedDuration;
+use regent_adopt::limits::Operation;
+use regent_reconcile::preflight::{Rotation, require_for_rotation};
+use regent_reconcile::{self as reconcile, Authorities, Rotated, Signed};
 
 use super::{CommandError, LockMode, Session, limits};
-use crate::adopt::limits::Operation;
-use crate::reconcile::preflight::{Rotation, require_for_rotation};
-use crate::reconcile::{self, Authorities, Rotated, Signed};
 
 /// Issues new CAs. A second run removes the old ones.
 pub(crate) fn authorities(session: &Session) -> Result<Authorities, CommandError> {

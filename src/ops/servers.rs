@@ -3,15 +3,15 @@
 use std::net::Ipv4Addr;
 
 use futures::future::join;
+use regent_infra::host_checks::{Finding, State};
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_infra::server_checks::{self, LookError, Seen};
+use regent_model::config::MachineAddress;
+use regent_model::event::chain;
+use regent_model::fan_out::on_nodes;
+use regent_model::plan::{Layout, NodePlan, Plan};
 
 use super::{CommandError, NOTHING_CHANGED, Session};
-use crate::config::MachineAddress;
-use crate::event::chain;
-use crate::fan_out::on_nodes;
-use crate::infra::host_checks::{Finding, State};
-use crate::infra::lab::{Lab, LabPaths, Record};
-use crate::infra::server_checks::{self, LookError, Seen};
-use crate::plan::{Layout, NodePlan, Plan};
 
 /// Checks the servers that are to get a new node, and reports all problems at once.
 pub(super) fn check_new(

@@ -17,14 +17,15 @@ pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
 pub(crate) use servers::Naming;
 
+use regent_model::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
+use regent_model::event::Events;
+use regent_model::name::ClusterName;
+use regent_model::plan::{KUBERNETES, Plan, derive};
+use regent_store::{Caches, OnMiss};
+use regent_verify::{Checks, Operation};
+
 use super::cluster_file::{self, ClusterFile, Head};
 use super::{CommandError, LockMode, load};
-use crate::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
-use crate::event::Events;
-use crate::name::ClusterName;
-use crate::plan::{KUBERNETES, Plan, derive};
-use crate::store::{Caches, OnMiss};
-use crate::verify::{Checks, Operation};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
 pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";

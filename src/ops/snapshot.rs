@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 use futures::future::{Either, join_all, select};
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::fault::{self, Fault, FaultError};
+use regent_infra::lab::{ActiveFault, Lab, LabError, LabPaths, Record, Snapshot};
+use regent_infra::provider::{self, DomainState};
+use regent_infra::site::Site;
+use regent_model::event::{Events, chain};
+use regent_model::name::SnapshotName;
+use regent_model::node_time;
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, ReconcileError, UpOptions};
+use regent_store::image::{self, NodeImage};
 
 use super::{CommandError, LockMode, OpsError, Session};
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::{Events, chain};
-use crate::infra::fault::{self, Fault, FaultError};
-use crate::infra::lab::{ActiveFault, Lab, LabError, LabPaths, Record, Snapshot};
-use crate::infra::provider::{self, DomainState};
-use crate::infra::site::Site;
-use crate::name::SnapshotName;
-use crate::node_time;
-use crate::plan::Plan;
-use crate::reconcile::{self, ReconcileError, UpOptions};
-use crate::store::image::{self, NodeImage};
 
 /// Saves a snapshot of the session's lab. Returns it, and how long the nodes were paused.
 pub(crate) fn create(

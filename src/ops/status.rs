@@ -1,14 +1,14 @@
 //! `regent status`: the observed state of a cluster, and the recorded facts that explain it.
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::lab::{AccessStatus, ActiveFault, Record};
+use regent_infra::site::Site;
+use regent_model::config::Source;
+use regent_model::event::chain;
+use regent_reconcile::{self as reconcile, Status};
 use serde::Serialize;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
-use crate::clients::kubernetes::Kubernetes;
-use crate::config::Source;
-use crate::event::chain;
-use crate::infra::lab::{AccessStatus, ActiveFault, Record};
-use crate::infra::site::Site;
-use crate::reconcile::{self, Status};
 
 /// The status of a cluster.
 #[derive(Debug, Clone, Serialize)]
@@ -56,7 +56,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
     if let Some(refused) = refused {
         // Without a client the check blames a missing kubeconfig. Report why the existing one failed.
         for check in &mut status.checks {
-            if check.is(crate::reconcile::CheckKind::Api) && check.missing.is_some() {
+            if check.is(regent_reconcile::CheckKind::Api) && check.missing.is_some() {
                 check.missing = Some(refused.clone());
             }
         }

@@ -1,12 +1,13 @@
 //! `regent store`: builds, lists, verifies and cleans the store.
 
+use regent_model::config::{Architecture, Driver};
+use regent_model::event::{Events, chain};
+use regent_store::image::{self, ClientGoProbe, Lock, NodeImage, PatchImage, Selector};
+use regent_store::image_cache::{CachedImage, ImageCache};
+use regent_store::oci::Digest;
+use regent_store::{Checked, Collected, Derivation, Finding, Registration, Store};
+
 use super::{CommandError, Session};
-use crate::config::{Architecture, Driver};
-use crate::event::{Events, chain};
-use crate::store::image::{self, ClientGoProbe, Lock, NodeImage, PatchImage, Selector};
-use crate::store::image_cache::{CachedImage, ImageCache};
-use crate::store::oci::Digest;
-use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store};
 
 const INTERRUPTED: &str =
     "finished work is kept and the store is consistent; run the same command to resume";

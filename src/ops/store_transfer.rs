@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{BinaryCache, Connect, Driver, DriverChoice, Machine};
+use regent_model::event::{Events, abridged};
+use regent_model::plan::Plan;
+use regent_store::image::{self, CarriedLock, ImageError, Needs, NodeImage, Pins};
+use regent_store::image_cache::ImageCache;
+use regent_store::oci::{Client, Digest};
+use regent_store::{
+    Bundle, BundleError, Cache, Caches, Extras, OnMiss, Store, StoreError, StorePath, at,
+};
 use serde::Serialize;
 
 use super::cluster_file::ClusterFile;
 use super::store::on_store;
 use super::{CommandError, Session};
-use crate::config::{BinaryCache, Connect, Driver, DriverChoice, Machine};
-use crate::event::{Events, abridged};
-use crate::plan::Plan;
-use crate::store::image::{self, CarriedLock, ImageError, Needs, NodeImage, Pins};
-use crate::store::image_cache::ImageCache;
-use crate::store::oci::{Client, Digest};
-use crate::store::{
-    Bundle, BundleError, Cache, Caches, Extras, OnMiss, Store, StoreError, StorePath, at,
-};
 
 /// Paths that are needed together. A cache keeps each group in one bundle.
 type Group = BTreeSet<StorePath>;
@@ -92,7 +92,7 @@ pub(crate) fn pull(
 /// Writes what the cluster needs into the file `out`, and pins it.
 pub(crate) fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, CommandError> {
     let file = session.read_file(&Machine::default())?;
-    let target = crate::file::writable(out).map_err(|source| CommandError::Write {
+    let target = regent_model::file::writable(out).map_err(|source| CommandError::Write {
         path: out.to_owned(),
         source,
     })?;

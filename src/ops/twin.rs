@@ -4,15 +4,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use regent_infra::lab::{Lab, LabPaths};
+use regent_model::config::{Connect, KubernetesVersion, Limit};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
+use regent_reconcile::UpOptions;
+use regent_verify::Operation;
+
 use super::verify::{Refusal, VerificationError};
 use super::{BackupSource, Session};
-use crate::config::{Connect, KubernetesVersion, Limit};
-use crate::event::Events;
-use crate::infra::lab::{Lab, LabPaths};
 use crate::ops::{self, LockMode, Opened};
-use crate::plan::Plan;
-use crate::reconcile::UpOptions;
-use crate::verify::Operation;
 
 type Result<T> = std::result::Result<T, VerificationError>;
 
@@ -30,7 +31,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A twin to create.
 pub(super) struct Twin<'a> {
-    /// The twin's own plan, from [`twin`](crate::plan::derive::twin).
+    /// The twin's own plan, from [`twin`](regent_model::plan::derive::twin).
     pub(super) plan: Plan,
     /// The backup that it gets its data from.
     pub(super) backup: Option<&'a BackupSource>,

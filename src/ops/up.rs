@@ -13,22 +13,23 @@ use conversion::Conversions;
 pub(crate) use host::HostSetup;
 pub(crate) use lost_servers::LostServerError;
 
+use regent_infra::lab::access::{self, AccessStatus};
+use regent_infra::lab::egress::HostProxy;
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::{Overrides, SkippableCheck};
+use regent_model::config::{Connect, DriverChoice, KubernetesVersion, Machine};
+use regent_model::name::NodeName;
+use regent_model::plan::{Plan, difference};
+use regent_reconcile::{self as reconcile, Preview, ReconcileError, ReconcileProgress, UpOptions};
+
 use super::limits::{self, Screened};
 use super::{
     BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
     on_own_thread, ownership, servers,
 };
-use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
-use crate::infra::lab::access::{self, AccessStatus};
-use crate::infra::lab::egress::HostProxy;
-use crate::infra::lab::{Lab, LabPaths, Record};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::{Overrides, SkippableCheck};
-use crate::name::NodeName;
 use crate::ops;
 use crate::ops::cluster_file::ClusterFile;
-use crate::plan::{Plan, difference};
-use crate::reconcile::{self, Preview, ReconcileError, ReconcileProgress, UpOptions};
 
 const INTERRUPTED: &str =
     "progress is kept; run `regent up` to resume, or `regent down` to remove the cluster";

@@ -3,18 +3,19 @@
 mod log;
 mod pacing;
 
-use crate::config::Endpoint;
-use crate::infra::lab::{LabPaths, Record};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Plan, Reach, difference};
-use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::actions::{endpoint, node_settings, outside_dns, server_defaults};
-use crate::reconcile::error::refuse;
-use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
-use crate::reconcile::operations::{adopted, upgrade};
-use crate::reconcile::planner::decide;
-use crate::reconcile::{Action, ReconcileError, lab_services};
+use regent_infra::lab::{LabPaths, Record};
+use regent_infra::site::Site;
+use regent_model::config::Endpoint;
+use regent_model::name::NodeName;
+use regent_model::plan::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Plan, Reach, difference};
+
+use crate::actions::dispatch::Reconciler;
+use crate::actions::{endpoint, node_settings, outside_dns, server_defaults};
+use crate::error::refuse;
+use crate::observe::state::{ObservedState, ReconcileProgress};
+use crate::operations::{adopted, upgrade};
+use crate::planner::decide;
+use crate::{Action, ReconcileError, lab_services};
 
 /// Whether a run of `up` changed the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

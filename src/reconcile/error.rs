@@ -5,20 +5,20 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_clients::etcd::EtcdError;
+use regent_clients::kubernetes::KubernetesError;
+use regent_infra::lab::LabError;
+use regent_infra::node::NodeError;
+use regent_infra::provider::ProviderError;
+use regent_model::config::yaml;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::Change;
+use regent_store::image::{ImageError, LockError};
 
-use crate::clients::etcd::EtcdError;
-use crate::clients::kubernetes::KubernetesError;
-use crate::config::yaml;
-use crate::event::chain;
-use crate::infra::lab::LabError;
-use crate::infra::node::NodeError;
-use crate::infra::provider::ProviderError;
-use crate::name::NodeName;
-use crate::plan::Change;
-use crate::reconcile::actions::connectivity::Link;
-use crate::reconcile::observe::health;
-use crate::reconcile::planner::Refusal;
-use crate::store::image::{ImageError, LockError};
+use crate::actions::connectivity::Link;
+use crate::observe::health;
+use crate::planner::Refusal;
 
 /// Why reconciliation stopped. Finished steps stay in place, and the next `up` resumes from there.
 #[derive(Debug, thiserror::Error)]
@@ -249,7 +249,8 @@ fn lines<T: ToString>(all: &[T]) -> String {
 
 impl ReconcileError {
     /// Whether the cluster stayed unhealthy with an etcd member that does not vote or answer, while etcd has a quorum.
-    pub(crate) fn has_unhealthy_etcd_member(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_unhealthy_etcd_member(&self) -> bool {
         matches!(self, Self::Unhealthy { checks, .. } if checks.iter().any(|line| health::reports_unhealthy_member(line)))
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use camino::{Utf8Path, Utf8PathBuf};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::reconcile::Action;
+use crate::Action;
 
 /// The environment variable that sets a failpoint.
 const VARIABLE: &str = "REGENT_FAILPOINT";

@@ -1,8 +1,8 @@
 //! Fingerprints of applied files and manifests. Each is stored next to what it describes, so that a later observation
 //! can tell whether that is up to date.
 
-use crate::plan::{Addon, NodePlan, Plan, render};
-use crate::sha256::Sha256;
+use regent_model::plan::{Addon, NodePlan, Plan, render};
+use regent_model::sha256::Sha256;
 
 /// Returns the fingerprint of a node's planned files: SHA-256 over path, mode and content, each with its length.
 pub(super) fn of_node(node: &NodePlan) -> String {

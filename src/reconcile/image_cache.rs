@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::services::{Program, Ready, Service};
+use regent_infra::lab::{LabError, LabPaths};
+use regent_infra::site::Site;
+use regent_model::file::read_json;
+use regent_model::plan::image_cache::address;
+use regent_store::image_cache::USED;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::file::read_json;
-use crate::infra::lab::services::{Program, Ready, Service};
-use crate::infra::lab::{LabError, LabPaths};
-use crate::infra::site::Site;
-use crate::plan::image_cache::address;
-use crate::reconcile::ReconcileError;
-use crate::store::image_cache::USED;
+use crate::ReconcileError;
 
 const SERVICE: &str = "image-cache";
 
@@ -20,32 +20,35 @@ const SERVICE: &str = "image-cache";
 /// cache without the user's environment. It has no `Debug`, because it holds passwords.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HostSettings {
-    pub(crate) program: Utf8PathBuf,
+#[doc(hidden)]
+pub struct HostSettings {
+    pub program: Utf8PathBuf,
     /// The shared cache.
-    pub(crate) directory: Utf8PathBuf,
+    pub directory: Utf8PathBuf,
     /// The endpoints of each registry that `cluster.yaml` names.
-    pub(crate) registries: BTreeMap<String, Vec<RegistryEndpoint>>,
+    pub registries: BTreeMap<String, Vec<RegistryEndpoint>>,
     /// The host's proxy and CA variables.
-    pub(crate) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
 }
 
 /// A registry or one of its mirrors, as the program reads it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RegistryEndpoint {
-    pub(crate) host: String,
-    pub(crate) prefix: String,
-    pub(crate) plain_http: bool,
-    pub(crate) skip_verify: bool,
+#[doc(hidden)]
+pub struct RegistryEndpoint {
+    pub host: String,
+    pub prefix: String,
+    pub plain_http: bool,
+    pub skip_verify: bool,
     /// Further trusted certificates: DER in Base64.
-    pub(crate) authorities: Vec<String>,
-    pub(crate) username: String,
-    pub(crate) password: String,
+    pub authorities: Vec<String>,
+    pub username: String,
+    pub password: String,
 }
 
 impl HostSettings {
-    pub(crate) fn path(paths: &LabPaths) -> Utf8PathBuf {
+    #[doc(hidden)]
+    pub fn path(paths: &LabPaths) -> Utf8PathBuf {
         paths.images().join("cache.json")
     }
 }

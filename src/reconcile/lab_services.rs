@@ -1,8 +1,9 @@
 //! Creates the lab's network, and brings the services that connect it to the host to the plan.
 
-use crate::infra::lab::access;
-use crate::infra::site::Site;
-use crate::reconcile::{Outcome, ReconcileError};
+use regent_infra::lab::access;
+use regent_infra::site::Site;
+
+use crate::{Outcome, ReconcileError};
 
 /// Runs before any node is started, and possibly several times in one command. Each step starts its services or, if
 /// the plan does not ask for them, stops them.

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::{Node, NodeFile, script_file};
+use regent_infra::provider::{Capabilities, DomainState};
+use regent_infra::site::Site;
+use regent_model::fan_out::try_on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
 
-use crate::clients::kubernetes::Kubernetes;
-use crate::fan_out::try_on_nodes;
-use crate::infra::node::{Node, NodeFile, script_file};
-use crate::infra::provider::{Capabilities, DomainState};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::key_or_certificate;
-use crate::reconcile::observe::ObserveTimeouts;
+use crate::ReconcileError;
+use crate::actions::control_plane::key_or_certificate;
+use crate::observe::ObserveTimeouts;
 
 /// Returns a node's SSH session.
 pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, ReconcileError> {

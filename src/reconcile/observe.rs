@@ -19,20 +19,20 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use regent_clients::kubernetes::{self, Kubernetes};
+use regent_infra::provider::{Capabilities, DomainState};
+use regent_infra::site::Site;
+use regent_model::config::Driver;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodeRole, Plan};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::kubernetes::{self, Kubernetes};
-use crate::config::Driver;
-use crate::fan_out::on_nodes;
-use crate::infra::provider::{Capabilities, DomainState};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodeRole, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::endpoint;
-use crate::reconcile::observe::state::{Api, Inside, ObservedState};
+use crate::ReconcileError;
+use crate::actions::endpoint;
+use crate::observe::state::{Api, Inside, ObservedState};
 
 pub(super) use api::admin_lacks_permissions;
 pub(super) use identity::credentials;
@@ -224,8 +224,9 @@ async fn nodes(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     /// Otherwise `up` waits three seconds before it starts the nodes of a snapshot, or of a lab after a power cut.
     #[test]

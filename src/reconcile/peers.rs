@@ -27,19 +27,19 @@ pub(super) use replica::MergedPod;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_infra::{os, server_checks};
+use regent_model::config::KubernetesVersion;
+use regent_model::event::chain;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 use serde_json::Value;
 
 use self::substitution::Substitution;
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::config::KubernetesVersion;
-use crate::event::chain;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::infra::{os, server_checks};
-use crate::plan::{NodeKind, NodePlan, Plan};
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::lookup::session;
-use crate::reconcile::{ReconcileError, Refusal};
+use crate::actions::control_plane::ASK;
+use crate::lookup::session;
+use crate::{ReconcileError, Refusal};
 
 /// The directory of static pods.
 const MANIFESTS: &str = "/etc/kubernetes/manifests/";

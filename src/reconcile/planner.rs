@@ -53,10 +53,11 @@ pub use refusal::Refusal;
 use refusal::{RefusalKind, ResetReason};
 pub(super) use rules::Decision;
 
-use crate::infra::provider::DomainState;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::{Api, Kubeconfig, NodeObservation, ObservedState, Stage};
+use regent_infra::provider::DomainState;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
+use crate::fingerprint;
+use crate::observe::state::{Api, Kubeconfig, NodeObservation, ObservedState, Stage};
 
 /// The planner's result for one round. Both lists are empty when the cluster matches the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

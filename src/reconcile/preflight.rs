@@ -13,22 +13,23 @@ mod scope;
 mod tools;
 
 pub(super) use admission::require_rejoin;
-pub(crate) use admission::{Rotation, require_for_rotation};
+pub use admission::{Rotation, require_for_rotation};
 pub(super) use data::guard_disk;
 pub(super) use scope::Operation;
 
 use std::time::{Duration, Instant};
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
-use crate::event::{Event, chain};
-use crate::fan_out::on_nodes;
-use crate::infra::provider::DomainState;
-use crate::infra::site::{Site, SkippableCheck};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::setup;
-use crate::reconcile::{ReconcileError, Refusal};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
+use regent_infra::provider::DomainState;
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::event::{Event, chain};
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::actions::setup;
+use crate::{ReconcileError, Refusal};
 use scope::Scope;
 
 /// The wait for the API, and for pods that a webhook or a budget needs, after a node has started or was drained.
@@ -292,7 +293,7 @@ pub(super) async fn screen(
 }
 
 /// Why a new cluster could not start with its flags. Needs neither a lab nor an image.
-pub(crate) fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
+pub fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
     let created: Vec<_> = plan
         .nodes
         .iter()

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::name::NodeName;
-use crate::node_time;
-use crate::reconcile::ReconcileError;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+
+use crate::ReconcileError;
 
 /// A wait that has timed out.
 pub(super) struct Late {

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 
+use regent_model::config::BinaryCache;
+use regent_model::event::Events;
 use serde_json::json;
 
 use super::bundle::{Bundle, BundleError, Extras};
 use super::fetch::Progress;
 use super::oci::{Client, Descriptor, Digest, MANIFEST, Manifest, OciError, Reference};
 use super::{Sha256, Store, StoreError, StorePath, at};
-use crate::config::BinaryCache;
-use crate::event::Events;
 
 const ARTIFACT: &str = "application/vnd.regent.bundle.v1";
 const LAYER: &str = "application/vnd.regent.bundle.v1+zstd";
@@ -27,16 +27,17 @@ const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 pub(crate) type Hashes = BTreeMap<StorePath, Sha256>;
 
 /// One cache, and the store that uses it.
-pub(crate) struct Cache<'a> {
-    pub(crate) address: &'a BinaryCache,
-    pub(crate) client: &'a Client,
-    pub(crate) store: &'a Store,
-    pub(crate) events: &'a Events,
+#[doc(hidden)]
+pub struct Cache<'a> {
+    pub address: &'a BinaryCache,
+    pub client: &'a Client,
+    pub store: &'a Store,
+    pub events: &'a Events,
 }
 
 impl Cache<'_> {
     /// Fails unless the registry accepts uploads. A build or a bundle can take minutes, so callers ask first.
-    pub(crate) fn check_write_access(&self) -> Result<(), StoreError> {
+    pub fn check_write_access(&self) -> Result<(), StoreError> {
         self.push_config()?;
         Ok(())
     }
@@ -46,7 +47,7 @@ impl Cache<'_> {
     }
 
     /// Uploads paths as one bundle, unless the cache has them all. Returns the bytes that were uploaded.
-    pub(crate) fn push(&self, paths: &BTreeSet<StorePath>) -> Result<u64, StoreError> {
+    pub fn push(&self, paths: &BTreeSet<StorePath>) -> Result<u64, StoreError> {
         let hashes = self.store.tree_hashes(paths)?;
         let tags = Vec::from_iter(hashes.iter().map(|(path, hash)| self.tag(path, *hash)));
         let mut is_complete = true;

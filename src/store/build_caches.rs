@@ -1,10 +1,11 @@
 //! Removal of Go's caches after a build. They are three times the size of what they build.
 
+use regent_model::event::Events;
+
 use super::Store;
 use super::error::{StoreError, at};
 use super::image::is_on;
 use super::layout::{names, remove};
-use crate::event::Events;
 
 /// The variable that asks to keep the caches.
 const KEEP_VARIABLE: &str = "REGENT_KEEP_CACHES";
@@ -14,7 +15,8 @@ const KEEP_MARKER: &str = "keep";
 
 impl Store {
     /// Removes Go's caches after a successful command, or keeps them if the environment asks for that.
-    pub(crate) fn finish_building(&self, events: &Events) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn finish_building(&self, events: &Events) -> Result<(), StoreError> {
         match std::env::var(KEEP_VARIABLE).is_ok_and(|value| is_on(&value)) {
             true => self.keep_build_caches(),
             false => self.remove_build_caches(events),

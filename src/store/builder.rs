@@ -5,10 +5,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::program;
 
 use super::error::BuildError;
 use super::{Derivation, Encoding, Lane, Sandboxed, StoreError};
-use crate::program;
 
 /// How to build an output. Pure data: equal encodings build equal outputs.
 pub trait Builder: fmt::Debug + Send + Sync {

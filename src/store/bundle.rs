@@ -15,8 +15,8 @@ use std::io;
 
 use camino::Utf8PathBuf;
 
-pub(crate) use pack::Extras;
-pub(crate) use unpack::Bundle;
+pub use pack::Extras;
+pub use unpack::Bundle;
 
 use super::{Sha256, StorePath};
 
@@ -66,7 +66,7 @@ pub enum BundleError {
     #[error("{0} in the store is damaged; run `regent store verify` to remove it")]
     Damaged(StorePath),
     /// The disk cannot hold the content.
-    #[error("{origin} needs {}, but the disk of {path} has only {} free", crate::event::mebibytes(*.needed), crate::event::mebibytes(*.free))]
+    #[error("{origin} needs {}, but the disk of {path} has only {} free", regent_model::event::mebibytes(*.needed), regent_model::event::mebibytes(*.free))]
     NoRoom {
         /// The file, or the cache.
         origin: String,
@@ -80,11 +80,14 @@ pub enum BundleError {
 }
 
 impl BundleError {
-    pub(crate) fn invalid(origin: &str, reason: impl AsRef<str>) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(origin: &str, reason: impl AsRef<str>) -> Self {
         Self::Invalid {
             origin: origin.to_owned(),
             // It may quote the bundle.
-            reason: crate::event::plain(&String::from_iter(reason.as_ref().chars().take(500))),
+            reason: regent_model::event::plain(&String::from_iter(
+                reason.as_ref().chars().take(500),
+            )),
         }
     }
 }

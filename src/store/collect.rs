@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
 use serde::{Deserialize, Serialize};
 
 use super::error::{FileError, StoreError};
 use super::layout::{names, remove};
 use super::registry::write_atomically;
 use super::{Sha256, Store, StorePath};
-use crate::event::Events;
 
 /// The result of a garbage collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -134,7 +134,7 @@ impl Store {
         for name in names.filter(|name| name.ends_with(".json")) {
             let file = self.directory(".roots").join(name);
             let is_used = |root: &Root| root.paths.iter().any(|path| used.contains(path));
-            match crate::file::read_json::<Root>(&file)? {
+            match regent_model::file::read_json::<Root>(&file)? {
                 Some(root) if root.directory.exists() || is_used(&root) => paths.extend(root.paths),
                 // The lab is gone, or another collection removed the root first.
                 Some(_) => remove(&file)?,

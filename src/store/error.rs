@@ -38,7 +38,7 @@ fn reason(source: &io::Error) -> String {
 }
 
 /// Returns a mapper that adds `path` to an I/O error.
-pub(crate) fn at(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> FileError {
+pub fn at(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> FileError {
     move |source| FileError {
         path: path.as_ref().to_path_buf(),
         source,
@@ -54,7 +54,7 @@ pub enum StoreError {
     File(#[from] FileError),
     /// One of the store's records is unreadable. Nothing is removed in that case.
     #[error(transparent)]
-    Record(#[from] crate::file::ReadError),
+    Record(#[from] regent_model::file::ReadError),
     /// The directory is not a store, but has an entry with a name that a store uses. Nothing in it was changed.
     #[error("{root} is not a regent store, but already contains `{}`", .found.file_name().unwrap_or_default())]
     Foreign {

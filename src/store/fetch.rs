@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use camino::Utf8Path;
+use regent_model::event::{Event, Events};
 
 use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries};
 use super::error::FetchError;
 use super::snapshot::SnapshotArchive;
 use super::{Mirrors, Sha256};
-use crate::event::{Event, Events};
 
 /// A file on a mirror, identified by its hash.
 #[derive(Debug, Clone, PartialEq, Eq)]

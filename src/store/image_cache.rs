@@ -20,26 +20,26 @@ use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
+use regent_model::file::{Locked, PARTIAL, read_json};
+use regent_model::sha256::Sha256Writer;
 use serde::Serialize;
 
 use super::error::{FileError, StoreError, at};
 use super::layout::hold;
 use super::oci::{Client, Descriptor, Digest, Manifest, Reference};
-use crate::event::Events;
-use crate::file::{Locked, PARTIAL, read_json};
-use crate::sha256::Sha256Writer;
 
 /// The cache's directory in the store. Created on first use.
 pub(super) const DIRECTORY: &str = ".images";
 
 /// The file in a lab's image directory that has the digest of each image that the lab has pulled.
-pub(crate) const USED: &str = "used.json";
+pub const USED: &str = "used.json";
 
 /// The size limit of a manifest, as in containerd.
 const MAX_MANIFEST: u64 = 4 << 20;
 
 /// The digest of each image, by its fully qualified name.
-pub(crate) type ImageDigests = BTreeMap<Reference, Digest>;
+pub type ImageDigests = BTreeMap<Reference, Digest>;
 
 /// An error about the cache's content.
 #[derive(Debug, thiserror::Error)]
@@ -68,13 +68,14 @@ pub enum ImageCacheError {
 /// A cached tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct CachedImage {
-    pub(crate) image: String,
-    pub(crate) digest: Digest,
+#[doc(hidden)]
+pub struct CachedImage {
+    pub image: String,
+    pub digest: Digest,
     /// The size of its files, including layers that other images share.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// Whether it was pulled with a login.
-    pub(crate) private: bool,
+    pub private: bool,
 }
 
 /// The files that nodes need for one image.
@@ -95,29 +96,30 @@ impl Files {
 
 /// The image cache of a store. Any number of processes may use it at once.
 #[derive(Debug, Clone)]
-pub(crate) struct ImageCache {
+pub struct ImageCache {
     directory: Utf8PathBuf,
 }
 
 impl ImageCache {
     /// The cache of the store at `store`. Creates nothing.
-    pub(crate) fn of(store: &Utf8Path) -> Self {
+    pub fn of(store: &Utf8Path) -> Self {
         Self {
             directory: store.join(DIRECTORY),
         }
     }
 
-    pub(crate) fn directory(&self) -> &Utf8Path {
+    #[doc(hidden)]
+    pub fn directory(&self) -> &Utf8Path {
         &self.directory
     }
 
     /// Reads the images that a lab has pulled. `lab_images` is the lab's image directory.
-    pub(crate) fn used_by(lab_images: &Utf8Path) -> Result<ImageDigests, StoreError> {
+    pub fn used_by(lab_images: &Utf8Path) -> Result<ImageDigests, StoreError> {
         Ok(read_json(&lab_images.join(USED))?.unwrap_or_default())
     }
 
     /// Returns every file of the pinned images once. Fails if an image is incomplete.
-    pub(crate) fn pinned_files(
+    pub fn pinned_files(
         &self,
         pins: &ImageDigests,
     ) -> Result<Vec<(Digest, Utf8PathBuf)>, StoreError> {
@@ -134,7 +136,7 @@ impl ImageCache {
     }
 
     /// Downloads the files that the pinned images lack. Contacts no registry for a complete image.
-    pub(crate) fn fill(
+    pub fn fill(
         &self,
         pins: &ImageDigests,
         client: &Client,
@@ -166,7 +168,7 @@ impl ImageCache {
     }
 
     /// Stores one file if it matches its digest.
-    pub(crate) fn add(&self, expected: Digest, mut content: impl Read) -> Result<(), StoreError> {
+    pub fn add(&self, expected: Digest, mut content: impl Read) -> Result<(), StoreError> {
         let _writing = self.lock(false, &Events::none())?;
         let mut partial = self.partial()?;
         let path = self.directory.join(file_name(partial.path()));

@@ -6,12 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
+use regent_model::file::Locked;
 
 use super::collect::mounted;
 use super::error::{FileError, StoreError, at};
 use super::{Registration, StorePath, tree};
-use crate::event::Events;
-use crate::file::Locked;
 
 /// The timeout for another process that builds the same path: three times a full build from scratch.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(100);
 const DIRECTORIES: [&str; 6] = [".registry", ".locks", ".tmp", ".logs", ".cache", ".roots"];
 
 /// The directory for lock files that regent resolved itself. Created on first use.
-pub(crate) const RESOLVED: &str = ".resolved";
+pub const RESOLVED: &str = ".resolved";
 
 /// A store on disk. Any number of processes may use it at once.
 #[derive(Debug, Clone)]
@@ -260,7 +260,7 @@ fn is_mounted(path: &StorePath) -> bool {
 }
 
 /// Removes a file or a tree; it may be missing already.
-pub(crate) fn remove(path: &Utf8Path) -> Result<(), FileError> {
+pub fn remove(path: &Utf8Path) -> Result<(), FileError> {
     let is_directory = fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir());
     let removed = if is_directory {
         fs::remove_dir_all(path)

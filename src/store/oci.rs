@@ -14,7 +14,7 @@ pub use client::Client;
 pub use error::OciError;
 pub use manifest::{Descriptor, INDEX, Image, MANIFEST, Manifest, Platform};
 pub use reference::{Digest, Reference};
-pub(crate) use settings::authorities;
+pub use settings::authorities;
 pub use settings::{Credentials, Endpoint, credentials, endpoints};
 
 /// Receives the number of bytes that were transferred since its last call.

@@ -1,9 +1,9 @@
 //! The names of store paths.
 
+use regent_model::name::as_text;
 use serde::{Deserialize, Serialize};
 
 use super::Sha256;
-use crate::name::as_text;
 
 /// The name of a store output: 32 hexadecimal digits, `-`, and a human-readable name.
 ///

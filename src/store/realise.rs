@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::{Event, Events};
 
 use super::builder::Build;
 use super::derivation::How;
@@ -17,7 +18,6 @@ use super::fetch::{Fetcher, Progress, Sources};
 use super::sandbox::begin_log;
 use super::substitute::Caches;
 use super::{Derivation, Download, Registration, Store, StorePath, Tree, schedule, tree};
-use crate::event::{Event, Events};
 
 /// The part of a derivation's temporary directory that becomes the output.
 const OUT: &str = "out";

@@ -3,11 +3,11 @@
 use std::fs;
 
 use camino::Utf8Path;
+use regent_model::file::write_whole;
 use serde::{Deserialize, Serialize};
 
 use super::error::{FileError, at};
 use super::{Sha256, StorePath};
-use crate::file::write_whole;
 
 /// The metadata recorded when a path was built. An unregistered path counts as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,6 @@ impl Registration {
 }
 
 /// Writes a world-readable file atomically.
-pub(crate) fn write_atomically(file: &Utf8Path, content: &[u8]) -> Result<(), FileError> {
+pub fn write_atomically(file: &Utf8Path, content: &[u8]) -> Result<(), FileError> {
     write_whole(file, content, 0o644).map_err(at(file))
 }

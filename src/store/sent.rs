@@ -8,7 +8,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 /// Returns a `tar` command that writes a path to standard output in 64 KiB blocks, the size of a pipe buffer. The last
 /// entry is the directory `.whole`, by which the receiver detects a truncated archive.
-pub(crate) fn archive(path: &Utf8Path) -> Command {
+pub fn archive(path: &Utf8Path) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["-b", "128", "--numeric-owner", "-cf", "-"])
         .args(["--xattrs", "--xattrs-include=*"])
@@ -22,7 +22,7 @@ pub(crate) fn archive(path: &Utf8Path) -> Command {
 ///
 /// # Errors
 /// When the disk is full, or `zstd` is not installed.
-pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
+pub fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     cached(path, "deb", pack)
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
 ///
 /// # Errors
 /// When the disk is full.
-pub(crate) fn gzipped(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
+pub fn gzipped(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     cached(path, "tgz", |path, file| {
         compress(path, "gzip -1", file)?;
         file.sync_all()

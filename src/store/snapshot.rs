@@ -115,11 +115,11 @@ fn is_sha1(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::image::Lock;
+    use crate::image::Lock;
 
     #[test]
     fn every_locked_file_name_gives_its_package() {
-        let lock = Lock::parse(include_str!("../../regent.lock"), "regent.lock".into()).unwrap();
+        let lock = Lock::parse(include_str!("regent.lock"), "regent.lock".into()).unwrap();
         for locked in &lock.packages {
             let version = locked.version.split_once(':');
             let version = version.map_or(locked.version.as_str(), |(_, rest)| rest);

@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{BinaryCache, Registries};
+use regent_model::event::{Events, abridged};
 
 use super::binary_cache::{Cache, Hashes};
 use super::oci::Client;
 use super::{BundleError, Derivation, Lane, Store, StoreError};
-use crate::config::{BinaryCache, Registries};
-use crate::event::{Events, abridged};
 
 /// The caches of each store.
 static IN_USE: Mutex<BTreeMap<Utf8PathBuf, Arc<Caches>>> = Mutex::new(BTreeMap::new());
 
 /// What happens to a path that no cache supplies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OnMiss {
+pub enum OnMiss {
     /// It is built or downloaded. An unreachable cache is a warning.
     Build,
     /// Realising fails.
@@ -29,7 +29,7 @@ pub(crate) enum OnMiss {
 
 /// The binary caches of a store.
 #[derive(Debug)]
-pub(crate) struct Caches {
+pub struct Caches {
     /// Each cache, and whether it has been found unreachable.
     all: Vec<(BinaryCache, AtomicBool)>,
     client: Client,
@@ -38,12 +38,7 @@ pub(crate) struct Caches {
 
 impl Caches {
     /// Makes this process use `caches` for the store at the absolute path `root`.
-    pub(crate) fn set(
-        root: &Utf8Path,
-        caches: &[BinaryCache],
-        registries: &Registries,
-        on_miss: OnMiss,
-    ) {
+    pub fn set(root: &Utf8Path, caches: &[BinaryCache], registries: &Registries, on_miss: OnMiss) {
         let mut in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
         in_use.remove(root);
         if !caches.is_empty() {

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use regent_model::event::{Event, Events};
+
 use super::error::{StoreError, at};
 use super::{Derivation, Lane, Store, StorePath, Tree, normalise};
-use crate::event::{Event, Events};
 
 /// The result of verifying one path.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]

@@ -18,13 +18,14 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::ApiError;
+use regent_clients::kubernetes::VERIFICATION;
+use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
+use regent_model::config::layout::API_PORT;
+use regent_model::node_time;
+
 use super::clock::Clock;
 use super::history::Stored;
 use super::sample::Outcome;
-use crate::clients::kubernetes::VERIFICATION;
-use crate::config::layout::API_PORT;
-use crate::node_time;
-use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
 
 /// The name of a `ConfigMap` that exists in the load's namespace from the start.
 pub(super) const ANCHOR: &str = "anchor";

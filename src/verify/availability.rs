@@ -13,12 +13,12 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use regent_load::{Endpoint, Outcome, certificate};
 
-pub(crate) use self::workloads::{ClusterFinding, predict};
-use crate::certificate::end_of_der;
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
-use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
-use crate::node_time;
-pub(crate) use etcd_timers::examine_etcd_timers;
+pub use self::workloads::{ClusterFinding, predict};
+pub use etcd_timers::examine_etcd_timers;
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
+use regent_infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
+use regent_model::certificate::end_of_der;
+use regent_model::node_time;
 
 /// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -140,7 +140,7 @@ pub fn examine(seen: &Seen, now: Timestamp) -> Vec<Finding> {
 }
 
 /// Like [`examine`]. If regent manages the cluster already, the advice is to edit `cluster.yaml` and not to adopt it.
-pub(crate) fn examine_as(seen: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
+pub fn examine_as(seen: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
     let parts = [
         ("control plane", control_plane(seen, is_managed)),
         ("endpoint", endpoint(seen, is_managed)),

@@ -84,9 +84,9 @@ impl fmt::Display for Balancing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::fixture::{FAULT, evidence};
-    use crate::verify::judge::judge;
-    use crate::verify::sample::{Outcome, Probe};
+    use crate::fixture::{FAULT, evidence};
+    use crate::judge::judge;
+    use crate::sample::{Outcome, Probe};
 
     /// Describes the good run (a 30 s fault) if one in `one_of` new connections fails for `seconds`.
     fn said(one_of: usize, seconds: u64, stills_api_server: bool) -> Option<String> {

@@ -9,15 +9,15 @@ use std::io;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::format::{Format, VersionField};
+use regent_store::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
 use super::summary::seconds;
 use super::verdict::{Ruling, Verdict};
-use crate::file::format::{Format, VersionField};
-use crate::store::write_atomically;
 pub use calibration::calibration_ms;
-pub(crate) use checks::CheckRegression;
+pub use checks::CheckRegression;
 
 /// The versions of a baseline file that can be read.
 const FORMAT: Format = Format {
@@ -63,7 +63,8 @@ pub struct Baseline {
     pub rate_hz: Option<u32>,
     /// Whether the runs had extra samples around the fault. Those find outages that fall between regular ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) dense: bool,
+    #[doc(hidden)]
+    pub dense: bool,
     /// The median time that the nodes' host took for a [fixed workload](calibration_ms). None in older files, and if
     /// the nodes ran on other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -300,7 +301,7 @@ pub fn compared(worse: &[Regression], slower: f64) -> String {
 }
 
 /// Like [`compared`], with the regressions of the user's checks.
-pub(crate) fn compared_with_checks(
+pub fn compared_with_checks(
     worse: &[Regression],
     worse_checks: &[CheckRegression],
     slower: f64,

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_model::config::{Budgets, Limit};
 use serde::{Deserialize, Serialize};
 
 use super::clock::millis;
 use super::evidence::RunRecord;
 use super::in_cluster_probes::Dependency;
 use super::sample::Probe;
-use crate::config::{Budgets, Limit};
 
 /// The wording for an outage that did not end. `never` would read as if there had been no outage.
 pub(super) const ENDLESS: &str = "no end";

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use camino::Utf8Path;
+use regent_clients::etcd::ask_on_node;
+use regent_infra::node::{Node, script_file};
+use regent_infra::site::Site;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::{NodePlan, NodeRole};
 
 use super::etcd::Etcd;
 use super::evidence::{EvidenceError, pretty, write_file};
-use crate::clients::etcd::ask_on_node;
-use crate::infra::node::{Node, script_file};
-use crate::infra::site::Site;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::{NodePlan, NodeRole};
 
 /// The timeout of one command. Nodes are queried in parallel, and a dead node costs this once.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

@@ -24,14 +24,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{CheckOrigin, CheckSpec, without_credentials};
+use regent_model::name::NodeName;
+use regent_model::plan::derive::twin_name;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use rustls::ClientConfig;
 
 use super::scenario::{Fault, Scenario, Target};
 use super::subject::digest;
-use crate::config::{CheckOrigin, CheckSpec, without_credentials};
-use crate::name::NodeName;
-use crate::plan::derive::twin_name;
-use crate::plan::{NodePlan, NodeRole, Plan};
 
 pub(super) use measure::measure;
 pub(super) use record::{Attempt, Line};
@@ -41,7 +41,7 @@ pub(super) use surroundings::Surroundings;
 
 /// The checks of `cluster.yaml`, with the files that they name found and read.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Checks {
+pub struct Checks {
     items: Vec<Check>,
     /// The directory of `cluster.yaml`; absolute.
     directory: Utf8PathBuf,
@@ -60,15 +60,15 @@ struct Check {
 
 /// A program or file that a check names and that is unusable.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct UnusableFile {
+pub struct UnusableFile {
     /// The key's path, such as `checks[0].exec`.
-    pub(crate) key: String,
-    pub(crate) message: String,
+    pub key: String,
+    pub message: String,
 }
 
 impl Checks {
     /// Finds the checks' programs and reads their CAs. Relative paths start in `directory`.
-    pub(crate) fn new(specs: Vec<CheckSpec>, directory: &Utf8Path) -> Result<Self, UnusableFile> {
+    pub fn new(specs: Vec<CheckSpec>, directory: &Utf8Path) -> Result<Self, UnusableFile> {
         let mut items = Vec::new();
         for (index, spec) in specs.into_iter().enumerate() {
             let unusable = |key: &str, message: String| UnusableFile {
@@ -98,7 +98,7 @@ impl Checks {
     }
 
     /// Returns these checks for a cluster or its twin, with the variables that direct `regent` to it.
-    pub(crate) fn for_cluster(self, environment: Vec<(String, String)>, is_twin: bool) -> Self {
+    pub fn for_cluster(self, environment: Vec<(String, String)>, is_twin: bool) -> Self {
         Self {
             environment,
             is_twin,
@@ -114,12 +114,13 @@ impl Checks {
         self.items.iter().map(|check| &check.spec)
     }
 
-    pub(crate) fn names(&self) -> Vec<&str> {
+    #[doc(hidden)]
+    pub fn names(&self) -> Vec<&str> {
         self.specs().map(|spec| spec.name.as_str()).collect()
     }
 
     /// Each check's name, with a hash of its keys. Credentials in URLs and the values of headers are left out.
-    pub(crate) fn fingerprints(&self) -> BTreeMap<String, String> {
+    pub fn fingerprints(&self) -> BTreeMap<String, String> {
         let fingerprint = |spec: &CheckSpec| {
             let mut spec = spec.clone();
             spec.headers.values_mut().for_each(String::clear);
@@ -138,7 +139,7 @@ impl Checks {
     }
 
     /// Describes the first check whose `from` names no node of `plan` that runs pods.
-    pub(crate) fn unknown_origin(&self, plan: &Plan) -> Option<String> {
+    pub fn unknown_origin(&self, plan: &Plan) -> Option<String> {
         self.specs().find_map(|spec| match &spec.from {
             Some(CheckOrigin::Named(name)) if named(plan, name).is_none() => Some(format!(
                 "check `{}` has `from: {name}`, but the cluster has no control-plane node or worker of that name",
@@ -149,7 +150,7 @@ impl Checks {
     }
 
     /// Describes the first check that cannot be judged, because the scenario hits every node that could run it.
-    pub(crate) fn unobservable(&self, plan: &Plan, scenario: &Scenario) -> Option<String> {
+    pub fn unobservable(&self, plan: &Plan, scenario: &Scenario) -> Option<String> {
         let Fault::Node { target, .. } = &scenario.fault else {
             return None;
         };

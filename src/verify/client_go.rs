@@ -14,12 +14,12 @@ mod text;
 
 use std::time::Duration;
 
+use regent_model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
 use super::budget::{self, Budget, BudgetCheck};
 use super::clock::Moment;
 use super::evidence::RunRecord;
-use crate::name::NodeName;
 
 pub(super) use measure::{Measured, measure, report};
 pub(super) use objects::NAME;

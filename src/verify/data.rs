@@ -6,13 +6,13 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use regent_clients::etcd::{self, Client, Consistency, EtcdError};
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use tokio::time::Instant;
 
 use super::etcd::Etcd;
 use super::history::Kept;
-use crate::clients::etcd::{self, Client, Consistency, EtcdError};
-use crate::name::NodeName;
-use crate::node_time;
 
 /// A returning member catches up within seconds; a busy host may take ten times as long.
 const CATCH_UP: Duration = Duration::from_secs(30);

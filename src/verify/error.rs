@@ -1,14 +1,14 @@
 //! Errors that end a run without a verdict.
 
 use camino::Utf8PathBuf;
+use regent_infra::provider::ProviderError;
 use regent_load::ProbesError;
+use regent_reconcile::ReconcileError;
 
 use super::api::ApiError;
 use super::etcd::EtcdError;
 use super::evidence::EvidenceError;
 use super::kubeconfig::KubeconfigError;
-use crate::infra::provider::ProviderError;
-use crate::reconcile::ReconcileError;
 
 /// Why a run produced no verdict.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ pub enum VerifyError {
     Page(#[from] minijinja::Error),
     /// The JUnit file could not be written.
     #[error("cannot write junit.xml")]
-    Junit(#[from] crate::xml::XmlError),
+    Junit(#[from] regent_model::xml::XmlError),
     /// An API request that the load needs failed.
     #[error(transparent)]
     Api(#[from] ApiError),

@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::select_ok;
-
-use crate::clients::etcd::{self, Consistency, Identity, MemberStatus};
-use crate::infra::node::{Node, NodeError};
-use crate::name::NodeName;
-use crate::plan::Plan;
+use regent_clients::etcd::{self, Consistency, Identity, MemberStatus};
+use regent_infra::node::{Node, NodeError};
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
 
 /// The request timeout. Healthy members respond in milliseconds, and the next poll follows soon.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1000);

@@ -8,6 +8,8 @@ use std::fmt::Write as _;
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file;
+use regent_model::file::format::{Format, FormatError, VersionField};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +18,6 @@ use super::in_cluster_probes::Question;
 use super::observation::Observation;
 use super::sample::Sample;
 use super::subject::digest;
-use crate::file;
-use crate::file::format::{Format, FormatError, VersionField};
 
 pub(super) use optional::OptionalFiles;
 pub(super) use record::INTERRUPTED;

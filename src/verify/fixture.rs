@@ -6,6 +6,9 @@ mod registers;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use regent_load::Load;
+use regent_model::config::{Budgets, Limit};
+
 use super::budget::limits;
 use super::clock::Moment;
 use super::evidence::{
@@ -15,8 +18,6 @@ use super::history::{Covered, Delivery, Fate, History, How, Interruption, Kept, 
 use super::in_cluster_probes::{Dependency, Question};
 use super::observation::{Observation, Occurrence, Phase, ServerState};
 use super::sample::{Outcome, Probe, Sample};
-use crate::config::{Budgets, Limit};
-use regent_load::Load;
 
 const MS: u64 = 1000;
 const S: u64 = 1_000_000;
@@ -151,7 +152,7 @@ fn run() -> RunRecord {
             pods_elsewhere: Limit::seconds(40),
             node_ready: Limit::seconds(30),
             node_serving: Limit::seconds(60),
-            ..Budgets::of(crate::config::Tuning::Fast)
+            ..Budgets::of(regent_model::config::Tuning::Fast)
         }),
         subject: Subject {
             versions: BTreeMap::from([pair("kubernetes", "1.35.4"), pair("regent", "0.1.0")]),

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use regent_load::Load;
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use serde::{Deserialize, Serialize};
 
 use super::clock::{Clock, Moment};
 use super::sample::SLOW;
-use crate::name::NodeName;
-use crate::node_time;
 
 pub(super) use clients::{Clients, ClientsError, GIVEN_UP, service_address, whole_log};
 

@@ -9,6 +9,17 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 
 pub(super) use self::proof::BOOT_ID;
+use regent_infra::fault::{self, Component, Effect, FaultError, Impairment};
+use regent_infra::node::{Node, NodeError};
+use regent_infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
+use regent_infra::site::Site;
+use regent_load::Endpoint;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_reconcile as reconcile;
+
 use self::proof::fell_silent;
 use super::api::Api;
 use super::etcd::Etcd;
@@ -17,16 +28,6 @@ use super::object_target::{LocateError, locate};
 use super::operation::in_brief;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
-use crate::infra::fault::{self, Component, Effect, FaultError, Impairment};
-use crate::infra::node::{Node, NodeError};
-use crate::infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile;
-use regent_load::Endpoint;
 
 /// libvirt reports that a domain has stopped within two seconds. This allows five times as long.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regent_load::{Endpoint, EndpointError, Identity};
+use regent_model::config::yaml;
 use serde::Deserialize;
-
-use crate::config::yaml;
 
 /// Why a kubeconfig gives no endpoint.
 #[derive(Debug, thiserror::Error)]

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use regent_infra::lab::LabError;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::{Site, SiteError};
+use regent_model::name::NodeName;
+use regent_reconcile::{self as reconcile, ReconcileError};
 
 use super::etcd::{Etcd, EtcdError};
 use super::inject::BOOT_ID;
-use crate::infra::lab::LabError;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::{Site, SiteError};
-use crate::name::NodeName;
-use crate::reconcile::{self, ReconcileError};
 
 /// A node answers within a few seconds, even on a busy machine. A node that the command has removed never does.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);

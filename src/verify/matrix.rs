@@ -20,19 +20,20 @@ pub use self::checks::CheckFigures;
 pub use self::figures::Figures;
 pub use self::grade::Grade;
 pub use self::shard::Shard;
+use regent_model::config::yaml;
+use regent_model::config::{Limit, Overrides};
+use regent_model::file::format::{Format, VersionField};
+use regent_model::file::{self, ReadError};
+use regent_model::name::ClusterName;
+
 use super::report;
 use super::scenario::{RESTART, RESTART_STORED, Target};
-use crate::config::yaml;
-use crate::config::{Limit, Overrides};
-use crate::file::format::{Format, VersionField};
-use crate::file::{self, ReadError};
-use crate::name::ClusterName;
 
 /// The built-in matrix.
-pub const DEFAULT: &str = include_str!("../../docs/matrix.yaml");
+pub const DEFAULT: &str = include_str!("embedded/matrix.yaml");
 
 /// The built-in matrix for twins: other tunings, and faults during permanent changes.
-pub const TWINS: &str = include_str!("../../docs/matrix-twins.yaml");
+pub const TWINS: &str = include_str!("embedded/matrix-twins.yaml");
 
 /// The text before the version number in `matrix.json`.
 const SCHEMA_PREFIX: &str = "regent/matrix/v";
@@ -67,7 +68,7 @@ struct Row {
     during: Option<String>,
     after: Option<String>,
     twin: Option<Overrides>,
-    #[serde(default, deserialize_with = "crate::config::boolean")]
+    #[serde(default, deserialize_with = "regent_model::config::boolean")]
     short: bool,
 }
 

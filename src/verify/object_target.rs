@@ -5,9 +5,9 @@ mod selector;
 
 use std::fmt;
 
-pub(crate) use self::locate::{LocateError, START_TIMEOUT, locate};
-use crate::name::NameError;
-use crate::text::printable;
+pub use self::locate::{LocateError, START_TIMEOUT, locate};
+use regent_model::name::NameError;
+use regent_model::text::printable;
 
 /// The longest target, in characters.
 const MAX_LENGTH: usize = 1000;
@@ -88,12 +88,14 @@ impl ObjectTarget {
     }
 
     /// Whether a new cluster may have such objects without any manifest.
-    pub(crate) fn is_system(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_system(&self) -> bool {
         super::workload_impact::is_system_namespace(&self.namespace)
     }
 
     /// The command that lists the objects to choose from.
-    pub(crate) fn listing(&self) -> String {
+    #[doc(hidden)]
+    pub fn listing(&self) -> String {
         let namespace = &self.namespace;
         match self.kind {
             Kind::Pod => format!("regent kubectl get pods -n {namespace} -o wide --show-labels"),
@@ -129,7 +131,7 @@ fn is_object_name(text: &str) -> bool {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::verify::{Scenario, Target};
+    use crate::{Scenario, Target};
 
     #[test]
     fn every_selector_has_one_spelling() {

@@ -153,7 +153,7 @@ pub enum PodState {
 }
 
 impl Occurrence {
-    /// Returns the event's subject for [`crate::event::Event::Observed`].
+    /// Returns the event's subject for [`regent_model::event::Event::Observed`].
     pub fn subject(&self) -> &'static str {
         match self {
             Self::Phase { .. } => "fault",

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use regent_infra::host_checks;
+use regent_model::event::Events;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::scenario::{Fault, Scenario};
-use crate::event::Events;
-use crate::infra::host_checks;
 
 /// The time between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
@@ -358,7 +358,7 @@ mod tests {
     /// The same with a strict umask. It runs in another process, so that the other tests are not affected.
     #[test]
     fn case_umask_of_a_command() {
-        let test = "verify::operation::tests::a_command_has_the_caller_s_umask";
+        let test = "operation::tests::a_command_has_the_caller_s_umask";
         let again = Command::new("sh")
             .args(["-c", r#"umask 077; exec "$0" --exact "$1""#])
             .arg(std::env::current_exe().unwrap())

@@ -4,14 +4,13 @@
 use std::future::Future;
 use std::time::Duration;
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_reconcile::{self as reconcile, Check};
 use tokio::time::{Instant, timeout_at};
-
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::reconcile::{self, Check};
 
 /// The interval between checks. Each one queries every node.
 const PAUSE: Duration = Duration::from_secs(1);

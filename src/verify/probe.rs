@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use regent_load::{Endpoint, Load, Order, Probes, Recording, Server};
+use regent_model::event::Events;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +25,6 @@ use super::run::AROUND;
 use super::sample::Probe;
 use super::verdict::ProbeReport;
 use super::workload_impact::{self, Watches, WorkloadImpact};
-use crate::event::Events;
 
 /// The request timeout, the same as in a run.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -236,10 +236,10 @@ impl Probed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::evidence::Evidence;
-    use crate::verify::fixture::{HEAL, evidence};
-    use crate::verify::sample::Outcome;
-    use crate::verify::summary;
+    use crate::evidence::Evidence;
+    use crate::fixture::{HEAL, evidence};
+    use crate::sample::Outcome;
+    use crate::summary;
 
     /// Evaluates the good run as [`probe`] would.
     fn seen(change: impl FnOnce(&mut Evidence), budget: u64) -> Probed {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
 use super::clock::{Moment, millis};
 use super::evidence::RunRecord;
 use super::observation::{Observation, Occurrence, PodState, ServerState};
-use crate::name::NodeName;
 
 /// The cluster's reaction times in milliseconds from the fault, or from the start of healing for `node_ready_ms` and
 /// `node_serving_ms`. None for an event that was not observed.

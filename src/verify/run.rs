@@ -21,6 +21,13 @@ use jiff::tz::TimeZone;
 
 use self::baseline::NoBaseline;
 pub use self::pace::lasting_rate_hz;
+use regent_infra::site::Site;
+use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
+use regent_model::event::{Event, chain};
+use regent_model::node_time;
+use regent_model::plan::Plan;
+use regent_reconcile as reconcile;
+
 use super::api::{Api, ApiError, namespace};
 use super::budget::{limits, limits_of_operation};
 use super::checks::{Checks, Running};
@@ -43,12 +50,6 @@ use super::subject::subject;
 use super::verdict::Verdict;
 use super::workload_impact::{Watches, WorkloadBudgets};
 use super::{kubeconfig, left, workload};
-use crate::event::{Event, chain};
-use crate::infra::site::Site;
-use crate::node_time;
-use crate::plan::Plan;
-use crate::reconcile;
-use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 
 /// The request timeout of observers and checks. It exceeds any outage budget, and is far shorter than a run's phases.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,7 +88,7 @@ pub async fn run(
 }
 
 /// Like [`run`], with the user's checks.
-pub(crate) async fn run_with_checks(
+pub async fn run_with_checks(
     site: &Site,
     scenario: &Scenario,
     during: Option<&Operation>,
@@ -120,7 +121,7 @@ pub async fn during(
 }
 
 /// Like [`during`], with the user's checks.
-pub(crate) async fn during_with_checks(
+pub async fn during_with_checks(
     site: &Site,
     operation: &Operation,
     budget: Duration,

@@ -4,20 +4,20 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use regent_infra::fault;
+use regent_infra::provider;
+use regent_model::config::Limit;
+use regent_model::name::{NameError, NodeName};
 use serde::{Deserialize, Serialize};
 
 use super::object_target::ObjectTarget;
 use super::operation::in_brief;
-use crate::config::Limit;
-use crate::infra::fault;
-use crate::infra::provider;
-use crate::name::{NameError, NodeName};
 
 /// The name of [`Fault::RestartLoadBalancer`] in commands, matrices and messages.
-pub(crate) const RESTART: &str = "restart-load-balancer";
+pub const RESTART: &str = "restart-load-balancer";
 
 /// Its name in evidence, baselines and `matrix.json`. Commands and matrices accept it too.
-pub(crate) const RESTART_STORED: &str = "restart";
+pub const RESTART_STORED: &str = "restart";
 
 /// The in-cluster probes log their samples, and the kubelet keeps 50 MB of logs: about four and a half hours.
 const LONGEST_HOLD: Duration = Duration::from_secs(4 * 3600);
@@ -112,7 +112,8 @@ impl Scenario {
     }
 
     /// The pods or the Lease whose node the fault hits, if the target names any.
-    pub(crate) fn object(&self) -> Option<&ObjectTarget> {
+    #[doc(hidden)]
+    pub fn object(&self) -> Option<&ObjectTarget> {
         match &self.fault {
             Fault::Node {
                 target: Target::NodeOf(object),
@@ -141,7 +142,8 @@ impl Scenario {
     }
 
     /// Like [`words`](Self::words), with the name that users see.
-    pub(crate) fn label(&self) -> String {
+    #[doc(hidden)]
+    pub fn label(&self) -> String {
         match self.fault {
             Fault::RestartLoadBalancer => self.fault_label(),
             Fault::Node { .. } | Fault::Command(_) => self.words(),

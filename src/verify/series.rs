@@ -240,8 +240,8 @@ fn interval(percentile: Percentile) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::fixture::evidence;
-    use crate::verify::{Probe, judge};
+    use crate::fixture::evidence;
+    use crate::{Probe, judge};
 
     /// A run with this write outage.
     fn run(write_outage_ms: f64) -> Verdict {
@@ -355,7 +355,7 @@ mod tests {
 
     #[test]
     fn the_outage_of_the_services_counts_also_where_there_was_none() {
-        let affected = crate::verify::workload_impact::fixture::affected("");
+        let affected = crate::workload_impact::fixture::affected("");
         let mut out = run(1.0);
         out.workloads = judge(&affected).workloads;
         let mut unharmed = out.clone();

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use regent_infra::site::Site;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::render::libvirt::Accelerator;
+use regent_model::sha256::Sha256;
+
 use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::Subject;
-use crate::infra::site::Site;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::render::libvirt::Accelerator;
-use crate::sha256::Sha256;
 
 /// The key in `versions` for the accelerator of virtual machines.
 pub(super) const ACCELERATOR: &str = "accelerator";

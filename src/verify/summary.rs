@@ -92,7 +92,7 @@ fn may_be_overloaded(verdict: &Verdict) -> bool {
 /// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.
 ///
 /// A run that never started has only its headline and reasons. [`summary`] is the `--verbose` form.
-pub(crate) fn brief(verdict: &Verdict) -> String {
+pub fn brief(verdict: &Verdict) -> String {
     if never_started(verdict) {
         return summary(verdict);
     }

@@ -58,8 +58,8 @@ pub(super) fn two_members(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::fixture::{FAULT, evidence};
-    use crate::verify::judge::judge;
+    use crate::fixture::{FAULT, evidence};
+    use crate::judge::judge;
 
     /// The good run, with these numbers of voting members at these seconds after the fault.
     fn seen(voters: &[(i64, usize)]) -> Option<TwoMembers> {

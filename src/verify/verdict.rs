@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use regent_load::Load;
+use regent_model::name::{ClusterName, NodeName};
 use serde::{Deserialize, Serialize};
 
 use super::balancing::Balancing;
@@ -21,8 +23,6 @@ use super::registers::RegistersReport;
 use super::sample::Probe;
 use super::two_members::TwoMembers;
 use super::workload_impact::WorkloadImpact;
-use crate::name::{ClusterName, NodeName};
-use regent_load::Load;
 
 /// A run's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::Plan;
 
 use super::api::Api;
 use super::observation::PodState;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::Plan;
 
 /// Idle pods start in 2 to 4 s; a busy host may take ten times as long.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

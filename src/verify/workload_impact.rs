@@ -125,5 +125,5 @@ fn namespace_of(name: &str) -> &str {
 
 /// Makes a name or a message safe to print. The limit fits the longest `namespace/name`.
 fn shown(text: &str) -> String {
-    crate::text::printable(text, 320)
+    regent_model::text::printable(text, 320)
 }

@@ -18,10 +18,10 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent::config::{Driver, KubernetesVersion};
 use regent::store::image::{self, Lock, NodeImage};
 use regent::store::{Mirrors, Sha256};
+use regent_testing::registry::{Options, Registry};
 
 use crate::harness::lab::Result;
 use crate::harness::process::says;
-use crate::harness::registry::{Options, Registry};
 use crate::harness::third_party::{self, CACHE};
 use crate::harness::web::Web;
 
@@ -61,7 +61,7 @@ impl Mirror {
     pub fn login(&self) -> Result<String> {
         Ok(format!(
             "registries: {}\n",
-            serde_json::to_string(&self.registry.registries())?
+            self.registry.registries::<serde_json::Value>()
         ))
     }
 

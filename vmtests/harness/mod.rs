@@ -15,7 +15,6 @@ pub mod place;
 pub mod process;
 pub mod program;
 pub mod rack;
-pub mod registry;
 pub mod reports;
 pub mod retry;
 pub mod runner;

@@ -11,6 +11,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_testing::registry::{Registry, in_network};
 
 use self::upstream::Release;
 use crate::harness::lab::{Result, State};
@@ -20,7 +21,6 @@ use crate::harness::process::says;
 use crate::harness::program::{at, deploy, evidence_stays};
 use crate::harness::rack::systems::{DEBIAN, System};
 use crate::harness::rack::{self, Kind, NETWORK, Rack, Server};
-use crate::harness::registry::{Registry, in_network};
 use crate::harness::web::Web;
 use crate::scenarios::expect;
 

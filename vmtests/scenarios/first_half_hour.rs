@@ -5,6 +5,7 @@ use std::process::Command;
 use camino::Utf8PathBuf;
 use regent::event::Events;
 use regent::store::image::{self, NodeImage};
+use regent_testing::registry::Registry;
 
 use crate::harness::cluster::Seen;
 use crate::harness::images::Images;
@@ -12,7 +13,6 @@ use crate::harness::lab::Result;
 use crate::harness::outside::{Outside, Side};
 use crate::harness::process::says;
 use crate::harness::program::Program;
-use crate::harness::registry::Registry;
 use crate::harness::{place, third_party};
 use crate::scenarios::image_cache::options;
 use crate::scenarios::{expect, patiently};

@@ -5,12 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use regent::store::image::NodeImage;
-use serde_json::json;
+use regent_testing::registry::{Options, Registry};
 
 use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
 use crate::harness::process::says;
-use crate::harness::registry::{Options, Registry};
 use crate::scenarios::expect;
 
 const REGENT: &str = env!("CARGO_BIN_EXE_regent");
@@ -39,7 +38,7 @@ pub fn first_verdict_from_a_cache(image: &NodeImage) -> Seen {
         redirect: true,
         ..Options::default()
     })?;
-    let (registries, host) = (json!(registry.registries()), registry.host());
+    let (registries, host) = (registry.registries::<serde_json::Value>(), registry.host());
     let file = format!("{CLUSTER}registries: {registries}\ncaches: [\"{host}/cache\"]\n");
     let (developer, runner) = (directory(image, &file)?, directory(image, &file)?);
     says(store_command(image, developer.path(), "push")?)?;

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use regent::store::image::NodeImage;
+use regent_testing::registry::{Options, Registry};
 
 use crate::harness::cluster::Seen;
 use crate::harness::images::{Images, Pod};
@@ -13,7 +14,6 @@ use crate::harness::outside::{ADDRESS, Outside, Side};
 use crate::harness::place;
 use crate::harness::process::says;
 use crate::harness::program::{FAILED, Program};
-use crate::harness::registry::{Options, Registry};
 use crate::scenarios::{expect, patiently};
 
 const PUBLIC: &str = "registry.example.test:5001";

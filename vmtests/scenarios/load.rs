@@ -5,6 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::process::Command;
 
 use regent::store::image::NodeImage;
+use regent_testing::registry::{Options, Registry};
 
 use crate::harness::cluster::Seen;
 use crate::harness::images::{Images, Pod};
@@ -12,7 +13,6 @@ use crate::harness::lab::Result;
 use crate::harness::outside::{Outside, Side};
 use crate::harness::process::{refuses, says};
 use crate::harness::program::{FAILED, Program, USAGE};
-use crate::harness::registry::{Options, Registry};
 use crate::scenarios::expect;
 
 const CLUSTER: &str = "\

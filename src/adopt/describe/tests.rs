@@ -1,21 +1,25 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use regent_model::config::Endpoint;
+
 use super::*;
-use crate::adopt::recorded::{kubespray, planned, read, tutorial, with_a_second};
-use crate::config::Endpoint;
+use crate::recorded::{kubespray, planned, read, tutorial, with_a_second};
 
 #[test]
 fn a_cluster_is_described_by_a_file_that_regent_takes() {
     let text = tutorial().file();
     let spec = read(&text);
     assert_eq!(spec.name.as_str(), "kubernetes");
-    let adopted =
-        |all: &BTreeMap<crate::name::NodeName, crate::config::MachineSpec>| -> Vec<String> {
-            let all = all.iter();
-            all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
-                .collect()
-        };
+    let adopted = |all: &BTreeMap<
+        regent_model::name::NodeName,
+        regent_model::config::MachineSpec,
+    >|
+     -> Vec<String> {
+        let all = all.iter();
+        all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
+            .collect()
+    };
     assert_eq!(
         adopted(&spec.control_plane.adopted),
         ["server1 admin@192.0.2.11"]
@@ -28,9 +32,9 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     assert!(text.contains("kube-flannel/kube-flannel-ds"), "{text}");
     // The plan's kubeadm settings equal the cluster's.
     let plan = planned(&text);
-    let told = crate::clients::kubernetes::KubeadmSettings::of(&plan).unwrap();
+    let told = regent_clients::kubernetes::KubeadmSettings::of(&plan).unwrap();
     assert_eq!(
-        crate::clients::kubernetes::KubeadmSettings::read(&tutorial().configuration),
+        regent_clients::kubernetes::KubeadmSettings::read(&tutorial().configuration),
         told
     );
 }
@@ -185,9 +189,9 @@ fn the_comment_lists_the_operations_that_are_ruled_out() {
 }
 
 fn snapshot(name: &str, text: &str) {
-    let newest = crate::config::KubernetesVersion::default().to_string();
+    let newest = regent_model::config::KubernetesVersion::default().to_string();
     insta::with_settings!({
-        snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"),
+        snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"),
         prepend_module_to_snapshot => false,
         omit_expression => true,
     }, {

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 
 use camino::Utf8Path;
 use ipnet::Ipv4Net;
+use regent_model::config::{Destination, KubernetesVersion, MachineAddress, SshSpec};
 use serde_json::{Value, json};
 
 use super::draft::place;
 use super::{Draft, ImportError, drop_defaults, is_blank, scalar, take, take_list, take_map};
-use crate::adopt::{Inventory, InventoryError};
-use crate::config::{Destination, KubernetesVersion, MachineAddress, SshSpec};
+use crate::{Inventory, InventoryError};
 
 /// The most variables that the list of omissions names.
 const NAMED_VARIABLES: usize = 20;
@@ -25,19 +25,20 @@ const PASSWORDS: [&str; 4] = [
 
 /// A host of the inventory that becomes a node.
 #[derive(Debug)]
-pub(crate) struct Host {
+#[doc(hidden)]
+pub struct Host {
     name: String,
-    pub(crate) login: Destination,
+    pub login: Destination,
     /// Its address in the cluster, if the inventory has one.
-    pub(crate) address: Option<Ipv4Addr>,
+    pub address: Option<Ipv4Addr>,
 }
 
 /// The nodes of an inventory.
 #[derive(Debug)]
-pub(crate) struct Nodes<'i> {
+pub struct Nodes<'i> {
     inventory: &'i Inventory,
     /// The control-plane nodes, then the workers.
-    pub(crate) hosts: Vec<Host>,
+    pub hosts: Vec<Host>,
     control_plane: usize,
     schedulable: bool,
 }
@@ -58,7 +59,7 @@ fn role_of(group: &str) -> Option<&'static str> {
 
 impl<'i> Nodes<'i> {
     /// Finds the nodes by their groups. There may be no control-plane node; [`Self::draft`] refuses that.
-    pub(crate) fn of(inventory: &'i Inventory) -> Result<Self, InventoryError> {
+    pub fn of(inventory: &'i Inventory) -> Result<Self, InventoryError> {
         let with_role = |role| {
             let groups = inventory
                 .groups()
@@ -99,7 +100,7 @@ impl<'i> Nodes<'i> {
     }
 
     /// Writes the cluster. Every host must have its address by now. `cidr` is the servers' network, if it is known.
-    pub(crate) fn draft(
+    pub fn draft(
         &self,
         (endpoint, cidr): (Option<Ipv4Addr>, Option<Ipv4Net>),
         version: KubernetesVersion,

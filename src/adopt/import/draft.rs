@@ -3,11 +3,11 @@
 use std::fmt;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{self, FailureShare, KubernetesVersion, Machine, Severity, yaml};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{ImportError, is_blank};
-use crate::config::{self, FailureShare, KubernetesVersion, Machine, Severity, yaml};
 
 /// Each setting costs one validation of the whole file.
 const MAX_SETTINGS: usize = 1000;
@@ -27,7 +27,7 @@ const ORDER: [&str; 9] = [
 
 /// A setting that was not carried over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Omission {
+pub struct Omission {
     /// Where the input has it.
     pub(crate) setting: String,
     /// The reason, and what to do instead.
@@ -42,7 +42,7 @@ impl fmt::Display for Omission {
 
 /// A valid `cluster.yaml`, and what it lacks of its inputs.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub struct Draft {
     document: Value,
     /// The absolute directory in which the file will be written.
     directory: Utf8PathBuf,
@@ -52,10 +52,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// Starts a lab that, like a cluster of kind or kubeadm, has a kubeconfig context and reaches the outside.
-    pub(crate) fn lab(
-        version: KubernetesVersion,
-        directory: &Utf8Path,
-    ) -> Result<Self, ImportError> {
+    pub fn lab(version: KubernetesVersion, directory: &Utf8Path) -> Result<Self, ImportError> {
         let document = json!({
             "apiVersion": "regent/v1",
             "name": "demo",
@@ -68,7 +65,7 @@ impl Draft {
     }
 
     /// Starts from a document, which must be valid.
-    pub(crate) fn new(document: Value, directory: &Utf8Path) -> Result<Self, ImportError> {
+    pub fn new(document: Value, directory: &Utf8Path) -> Result<Self, ImportError> {
         config::load(
             &yaml::to_string(&document)?,
             "cluster.yaml",
@@ -242,7 +239,7 @@ impl Draft {
     }
 
     /// Returns the file's text, and the settings that it lacks. `inputs` names the converted files.
-    pub(crate) fn finish(mut self, inputs: &str) -> Result<(String, Vec<Omission>), ImportError> {
+    pub fn finish(mut self, inputs: &str) -> Result<(String, Vec<Omission>), ImportError> {
         let version = self
             .get("kubernetes")
             .as_str()

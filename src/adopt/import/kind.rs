@@ -1,11 +1,11 @@
 //! Converts a kind configuration (`kind.x-k8s.io/v1alpha4`) to a lab.
 
 use camino::Utf8Path;
+use regent_model::config::yaml;
 use serde_json::{Value, json};
 
 use super::draft::place;
 use super::{Draft, drop_defaults, is_blank, kubeadm, scalar, take, take_list, take_map};
-use crate::config::yaml;
 
 /// The values that kind and regent both have by default.
 const DEFAULTS: [(&str, &str); 4] = [
@@ -19,7 +19,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 const NODE_PORTS: std::ops::RangeInclusive<u64> = 30000..=32767;
 
 /// Carries the configuration over. `directory` holds it.
-pub(crate) fn convert(draft: &mut Draft, mut input: Value, directory: &Utf8Path) {
+pub fn convert(draft: &mut Draft, mut input: Value, directory: &Utf8Path) {
     take(&mut input, "apiVersion");
     take(&mut input, "kind");
     drop_defaults(&mut input, &DEFAULTS);

@@ -1,11 +1,11 @@
 //! Converts kubeadm's configuration, v1beta3 or v1beta4, with the kubelet's and kube-proxy's documents.
 
 use camino::Utf8Path;
+use regent_model::plan::custom::path_on_node;
+use regent_model::plan::{CONTROL_PLANE, is_written};
 use serde_json::{Value, json};
 
 use super::{Draft, drop_defaults, is_blank, scalar, take, take_list, take_map};
-use crate::plan::custom::path_on_node;
-use crate::plan::{CONTROL_PLANE, is_written};
 
 const KINDS: [&str; 5] = [
     "ClusterConfiguration",
@@ -97,7 +97,7 @@ pub(super) fn is_known(document: &Value) -> bool {
 }
 
 /// Carries the documents over. `directory` holds them, and perhaps the files that their flags name.
-pub(crate) fn convert(draft: &mut Draft, documents: Vec<Value>, directory: &Utf8Path) {
+pub fn convert(draft: &mut Draft, documents: Vec<Value>, directory: &Utf8Path) {
     for document in documents {
         convert_document(draft, document, directory, None);
     }

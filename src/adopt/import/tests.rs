@@ -1,12 +1,12 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use regent_model::config::{KubernetesVersion, Machine};
 use serde_json::json;
 
 use super::*;
-use crate::adopt::inventory;
-use crate::config::{KubernetesVersion, Machine};
+use crate::inventory;
 
-const FIXTURES: &str = "tests/fixtures/import";
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/import");
 
 fn fixture(name: &str) -> String {
     std::fs::read_to_string(format!("{FIXTURES}/{name}")).unwrap()
@@ -42,7 +42,7 @@ fn servers(list: &str, endpoint: Option<&str>) -> Result<String, String> {
 }
 
 fn review(name: &str, text: &str) {
-    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots/import");
+    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots/import");
     insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
         insta::assert_snapshot!(name, text);
     });

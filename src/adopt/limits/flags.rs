@@ -1,10 +1,11 @@
 //! Limits from flags that `cluster.yaml` reserves. Most values of those flags restate kubeadm's, and limit nothing.
 
+use regent_clients::kubernetes::split_flags;
+
 use super::Limit;
 use super::Operation::{JoinControlPlane, JoinWorker, MoveEndpoint, Repair, Restore, Rotate};
-use crate::adopt::members::Member;
-use crate::adopt::{COMPONENTS, Cluster, static_pods};
-use crate::clients::kubernetes::split_flags;
+use crate::members::Member;
+use crate::{COMPONENTS, Cluster, static_pods};
 
 /// The API server's flags for files that regent reissues, and kubeadm's name for each.
 const CERTIFICATES: [(&str, &str); 3] = [

@@ -1,11 +1,11 @@
 //! One test for each way in which people set up kubeadm clusters.
 
+use regent_model::config::{Architecture, Endpoint, Install, KubeProxyMode};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::adopt::recorded::{api_server, kubespray, node, planned, read, tutorial, with_a_second};
-use crate::adopt::static_pods::ADVERTISED;
-use crate::config::{Architecture, Endpoint, Install, KubeProxyMode};
+use crate::recorded::{api_server, kubespray, node, planned, read, tutorial, with_a_second};
+use crate::static_pods::ADVERTISED;
 
 fn at(version: &str) -> Cluster {
     let mut cluster = tutorial();
@@ -223,7 +223,7 @@ fn kubespray_keeps_its_control_plane_nodes_and_leaves_the_rest_to_regent() {
     assert_eq!(plan.layout.ca(), "/etc/kubernetes/ssl/ca.crt");
     assert_eq!(spec.etcd.external.endpoints.len(), 3);
     assert_eq!(spec.kubeadm.extra_args.api_server["event-ttl"], "1h0m0s");
-    assert!(crate::reconcile::assembled::is_assembled(&plan));
+    assert!(regent_reconcile::assembled::is_assembled(&plan));
     assert_eq!(
         cluster.ruled_out(),
         [JoinControlPlane, RemoveControlPlane, MoveEndpoint]
@@ -246,7 +246,7 @@ fn an_endpoint_on_loopback_also_rules_out_new_workers() {
 fn an_external_etcd_is_described_by_where_it_answers() {
     let with = |member: &str, authority: &str| {
         let mut cluster = tutorial();
-        let [_, certificate, key] = crate::clients::etcd::Identity::FILES;
+        let [_, certificate, key] = regent_clients::etcd::Identity::FILES;
         cluster.etcd_hosts = [("e1".to_owned(), "192.0.2.7".parse().unwrap())].into();
         cluster.configuration["etcd"] = json!({ "external": {
             "endpoints": ["https://192.0.2.6:2379", member],

@@ -1,11 +1,11 @@
 //! The steps that restore a backup of another Kubernetes version than the cluster's.
 
 use camino::Utf8Path;
+use regent_infra::node::quoted;
+use regent_model::config::KubernetesVersion;
+use regent_model::plan::Plan;
 
-use crate::config::KubernetesVersion;
-use crate::infra::node::quoted;
 use crate::ops::backup::{Unbuildable, buildable};
-use crate::plan::Plan;
 
 /// A restore that was refused because of its version.
 pub(super) struct RestoreSteps<'a> {
@@ -87,8 +87,9 @@ fn upgrades(from: KubernetesVersion, to: KubernetesVersion) -> Vec<KubernetesVer
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     fn hints(version: &str, plan: &Plan, lab_exists: bool) -> Vec<String> {
         let steps = RestoreSteps {

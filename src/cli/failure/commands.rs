@@ -2,11 +2,12 @@
 
 use std::io::ErrorKind;
 
+use regent_adopt::import::ImportError;
+use regent_infra::server_checks::LOG_IN;
+use regent_model::name::NodeName;
+
 use super::backup_version::{RestoreSteps, unbuildable_hint};
 use super::{Failure, Kind};
-use crate::adopt::import::ImportError;
-use crate::infra::server_checks::LOG_IN;
-use crate::name::NodeName;
 use crate::ops::CommandError;
 use crate::ops::adopt::AdoptRefusal;
 use crate::ops::backup::BackupFailure;

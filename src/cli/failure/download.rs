@@ -1,7 +1,8 @@
 //! Exit codes and hints for failed downloads.
 
+use regent_store::DownloadError;
+
 use super::Failure;
-use crate::store::DownloadError;
 
 impl From<DownloadError> for Failure {
     fn from(error: DownloadError) -> Self {

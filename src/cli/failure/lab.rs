@@ -2,12 +2,13 @@
 
 use std::io::ErrorKind;
 
+use regent_infra::host_checks::TRIAL;
+use regent_infra::lab::LabError;
+use regent_infra::provider::ProviderError;
+use regent_model::file::ReadError;
+use regent_model::name::NodeName;
+
 use super::Failure;
-use crate::file::ReadError;
-use crate::infra::host_checks::TRIAL;
-use crate::infra::lab::LabError;
-use crate::infra::provider::ProviderError;
-use crate::name::NodeName;
 
 /// The hint for a state directory that this user cannot use.
 const OTHER_OWNER: &str =

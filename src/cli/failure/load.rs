@@ -1,7 +1,8 @@
 //! Exit codes and hints for the errors of `regent load`.
 
+use regent_model::event::chain;
+
 use super::{Failure, Kind};
-use crate::event::chain;
 use crate::ops::load::LoadError;
 
 const UNCHANGED: &str = "no image was loaded";

@@ -2,22 +2,22 @@
 
 use std::io::ErrorKind;
 
+use regent_clients::kubernetes::KubernetesError;
+use regent_infra::fault::FaultError;
+use regent_infra::lab::RemoteError;
+use regent_infra::node::NodeError;
+use regent_infra::provider::ProviderError;
+use regent_infra::site::SiteError;
+use regent_model::plan::KUBERNETES;
+use regent_model::plan::derive::NoTwin;
+use regent_reconcile::{BackupError, ReconcileError};
+use regent_store::image::{ImageError, LockError, NewVersionError, ResolveError};
+use regent_store::{FetchError, FileError, StoreError};
+use regent_verify::{EvidenceError, MatrixError, VerifyError};
 use rustix::process::geteuid;
 
 use super::{Failure, Kind};
-use crate::clients::kubernetes::KubernetesError;
-use crate::infra::fault::FaultError;
-use crate::infra::lab::RemoteError;
-use crate::infra::node::NodeError;
-use crate::infra::provider::ProviderError;
-use crate::infra::site::SiteError;
 use crate::ops::OpsError;
-use crate::plan::KUBERNETES;
-use crate::plan::derive::NoTwin;
-use crate::reconcile::{BackupError, ReconcileError};
-use crate::store::image::{ImageError, LockError, NewVersionError, ResolveError};
-use crate::store::{FetchError, FileError, StoreError};
-use crate::verify::{EvidenceError, MatrixError, VerifyError};
 
 /// The hint for a node whose SSH keys differ from the lab's. Restarting the node does not help.
 const OTHER_KEYS: &str = "the cluster's secrets.json is not the one that the node was created with; restore that file, or recreate the node with `regent replace NODE`";
@@ -91,7 +91,7 @@ impl From<FaultError> for Failure {
             FaultError::Provider(error) => error.into(),
             FaultError::Node(error) => error.into(),
             FaultError::Lab(error) => error.into(),
-            FaultError::NoNode(_) | FaultError::Missing { .. } => Self::operation(error),
+            _ => Self::operation(error),
         }
     }
 }
@@ -222,8 +222,8 @@ impl From<StoreError> for Failure {
             StoreError::Fetch(error) => error.into(),
             StoreError::Download(error) if !full => error.into(),
             StoreError::Record(error) => error.into(),
-            StoreError::Bundle(crate::store::BundleError::Zstd(_)) => Self::machine(error).hint("apt-get install zstd"),
-            StoreError::Bundle(crate::store::BundleError::NoCache) => Self::usage(error),
+            StoreError::Bundle(regent_store::BundleError::Zstd(_)) => Self::machine(error).hint("apt-get install zstd"),
+            StoreError::Bundle(regent_store::BundleError::NoCache) => Self::usage(error),
             StoreError::File(ref file) if needs_root(file) => {
                 Self::machine(error).hint("only the store's owner can use it; set REGENT_STORE to a directory of your own, or use sudo")
             }
@@ -246,9 +246,9 @@ impl From<FetchError> for Failure {
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
         match error {
-            LockError::File(_) => Self::usage(error),
             LockError::Parse { .. } => Self::usage(error)
                 .hint("restore the file, or delete it to use the built-in lock file"),
+            _ => Self::usage(error),
         }
     }
 }
@@ -281,6 +281,7 @@ impl From<SiteError> for Failure {
             SiteError::NoHostKey(_) => {
                 Self::operation(error).hint("run `regent up` to create the missing key")
             }
+            _ => Self::operation(error),
         }
     }
 }
@@ -288,17 +289,16 @@ impl From<SiteError> for Failure {
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         let hint = match error {
-            BackupError::Read { .. } => "nothing was changed",
             BackupError::Sealed { .. } => {
                 "nothing was changed; `--identity` must be the file that `age-keygen -o` wrote for `backup.recipient`"
             }
             BackupError::Damaged { .. } => {
                 "nothing was changed; control-plane nodes keep other backups in the directory `backup.to`"
             }
-            BackupError::Other { .. } => "nothing was changed",
             BackupError::Earlier { .. } => {
                 "nothing was changed; to replace this cluster by the backup's, run `regent down`, and then `regent up` with this backup"
             }
+            _ => "nothing was changed",
         };
         Self::operation(error).hint(hint)
     }

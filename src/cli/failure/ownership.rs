@@ -1,7 +1,8 @@
 //! Hints for a cluster that belongs to another user, or needs root.
 
+use regent_infra::node::quoted;
+
 use super::Failure;
-use crate::infra::node::quoted;
 use crate::ops::ownership::OwnershipError;
 
 impl From<OwnershipError> for Failure {
@@ -34,8 +35,9 @@ impl From<OwnershipError> for Failure {
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::{LabPaths, root_registration};
+
     use super::*;
-    use crate::infra::lab::{LabPaths, root_registration};
 
     #[test]
     fn a_cluster_of_root_can_be_taken_over() {

@@ -1,8 +1,9 @@
 //! Exit codes and hints for errors from inspecting servers and existing clusters.
 
+use regent_adopt::{AdoptError, InventoryError};
+use regent_infra::server_checks::{DescribeError, LOG_IN, LookError};
+
 use super::Failure;
-use crate::adopt::{AdoptError, InventoryError};
-use crate::infra::server_checks::{DescribeError, LOG_IN, LookError};
 
 impl From<AdoptError> for Failure {
     fn from(error: AdoptError) -> Self {
@@ -20,7 +21,7 @@ impl From<AdoptError> for Failure {
             AdoptError::Beyond(_) => Self::operation(error).hint(
                 "nothing was changed; `regent doctor --cluster` still shows how the cluster would cope with losing a node",
             ),
-            AdoptError::Unread { .. } | AdoptError::Yaml(_) => Self::operation(error),
+            _ => Self::operation(error),
         }
     }
 }
@@ -44,6 +45,7 @@ impl From<InventoryError> for Failure {
             InventoryError::Missing(_) => Self::usage(error).hint("an inventory's path is the same as for Ansible's `-i`"),
             InventoryError::Host { .. } => Self::usage(error)
                 .hint("`--key` and `--jump` override the inventory; without an inventory, ~/.ssh/config applies (root's under sudo)"),
+            _ => Self::usage(error),
         }
     }
 }
@@ -55,7 +57,7 @@ impl From<DescribeError> for Failure {
                 .hint("regent's virtual IP cannot cross a router; put a load balancer in front of them, and pass `--endpoint ADDRESS --external-endpoint`"),
             DescribeError::Name(_) => Self::machine(error)
                 .hint("run `hostnamectl set-hostname NAME` on the server; each Node gets its server's host name"),
-            DescribeError::Yaml(_) => Self::operation(error),
+            _ => Self::operation(error),
         }
     }
 }

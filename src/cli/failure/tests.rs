@@ -1,5 +1,6 @@
+use regent_model::fixture::planned;
+
 use super::*;
-use crate::plan::derive::tests::planned;
 
 #[derive(Debug, thiserror::Error)]
 #[error("m2: no answer on port 22")]
@@ -21,14 +22,14 @@ fn text_has_the_error_its_causes_and_the_hints() {
 /// Expired certificates must not be reported as an SSH problem.
 #[test]
 fn an_api_failure_on_the_node_gets_no_ssh_hint() {
-    let refused = || crate::infra::server_checks::LookError::Refused {
+    let refused = || regent_infra::server_checks::LookError::Refused {
         host: "root@192.0.2.11".to_owned(),
         said: "x509: certificate has expired".to_owned(),
     };
-    let silent = Failure::from(crate::adopt::AdoptError::Silent(refused())).text();
+    let silent = Failure::from(regent_adopt::AdoptError::Silent(refused())).text();
     assert!(silent.contains("certs check-expiration"), "{silent}");
     assert!(!silent.contains("ssh"), "{silent}");
-    let closed = Failure::from(crate::adopt::AdoptError::Look(refused())).text();
+    let closed = Failure::from(regent_adopt::AdoptError::Look(refused())).text();
     assert!(closed.contains("ssh"), "{closed}");
 }
 
@@ -42,11 +43,11 @@ fn hints_contain_no_terminal_control_codes() {
 /// Root can be denied too, in some containers; sudo does not help then.
 #[test]
 fn sudo_is_suggested_only_to_other_users() {
-    let refused = crate::store::FileError {
+    let refused = regent_store::FileError {
         path: "/var/lib/regent/store".into(),
         source: ErrorKind::PermissionDenied.into(),
     };
-    let output = Failure::from(crate::store::StoreError::File(refused)).text();
+    let output = Failure::from(regent_store::StoreError::File(refused)).text();
     let is_root = rustix::process::geteuid().is_root();
     assert_eq!(output.contains("sudo"), !is_root, "{output}");
 }
@@ -55,7 +56,7 @@ fn sudo_is_suggested_only_to_other_users() {
 #[test]
 fn an_unhealthy_cluster_suggests_logs_and_replace() {
     let unhealthy = |check: &str| {
-        let error = crate::reconcile::ReconcileError::Unhealthy {
+        let error = regent_reconcile::ReconcileError::Unhealthy {
             after: std::time::Duration::from_secs(180),
             checks: vec![check.to_owned()],
         };
@@ -75,7 +76,7 @@ fn an_unhealthy_cluster_suggests_logs_and_replace() {
 #[test]
 fn a_drain_timeout_names_the_pods_and_the_next_steps() {
     let why = "default/app may not leave: Cannot evict pod as it would violate the pod's disruption budget";
-    let error = crate::reconcile::ReconcileError::Drain {
+    let error = regent_reconcile::ReconcileError::Drain {
         node: "w2".parse().unwrap(),
         after: std::time::Duration::from_secs(181),
         left: vec![why.to_owned(), "default/slow has not ended".to_owned()],
@@ -93,8 +94,8 @@ fn a_drain_timeout_names_the_pods_and_the_next_steps() {
 #[test]
 fn skipping_a_minor_version_suggests_the_next_one() {
     let of = |version: &str| planned(|spec| spec.kubernetes = version.parse().unwrap());
-    let changes = crate::plan::difference(&of("1.34"), &of("1.36"));
-    let text = Failure::from(crate::reconcile::ReconcileError::Changed(changes)).text();
+    let changes = regent_model::plan::difference(&of("1.34"), &of("1.36"));
+    let text = Failure::from(regent_reconcile::ReconcileError::Changed(changes)).text();
     assert!(text.contains("kubernetes: 1.34."), "{text}");
     assert!(text.contains("set the next minor version"), "{text}");
 }
@@ -130,7 +131,7 @@ fn suggested_commands_act_on_the_same_lab() {
     let others = "`regent -f /lab/edge.yaml up` resumes";
     assert_eq!(led(others, " -f edge.yaml"), others);
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
-    let wrong = crate::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
+    let wrong = regent_model::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
     let output = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
     assert!(output.contains("`regent -f edge.yaml up` adds"), "{output}");
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use regent_model::event::Event;
 
 use super::line::prefix;
-use crate::event::Event;
 
 /// The spinners' interval: short enough to look alive, long enough to cost no CPU time.
 const TICK: Duration = Duration::from_millis(120);

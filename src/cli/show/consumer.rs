@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_model::event::{Event, Events, plain};
 use serde::Serialize;
 
 use super::bars::Bars;
@@ -15,7 +16,6 @@ use super::log;
 use super::phases::Phases;
 use super::record::EventLog;
 use crate::cli::failure::led;
-use crate::event::{Event, Events, plain};
 
 /// How events are displayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

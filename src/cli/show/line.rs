@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::event::{Event, plain};
-use crate::name::NodeName;
+use regent_model::event::{Event, plain};
+use regent_model::name::NodeName;
 
 /// The line for an event, or `None` for progress that only a bar shows.
 pub fn line(event: &Event) -> Option<String> {
@@ -16,7 +16,6 @@ pub fn line(event: &Event) -> Option<String> {
         Event::Progress { what, done, total } if done == total => {
             format!("{what}: {done} of {total}")
         }
-        Event::Progress { .. } => return None,
         Event::StepStarted { step, node } => format!("{}{step} …", prefix(node)),
         Event::StepFinished {
             step,
@@ -28,6 +27,7 @@ pub fn line(event: &Event) -> Option<String> {
         Event::Observed { subject, what } => format!("{subject}: {what}"),
         Event::Note { text } => text.clone(),
         Event::Warning { text } => format!("warning: {text}"),
+        _ => return None,
     };
     Some(plain(&line))
 }

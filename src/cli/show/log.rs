@@ -26,13 +26,21 @@ pub(super) fn install(messages: Sender<Message>, start: Instant, verbose: bool) 
         .try_init();
 }
 
-/// `--verbose` enables only this crate: dependencies may log secrets, such as request bodies.
+/// `--verbose` enables only regent's crates, whose names all start with `regent`: dependencies may log secrets, such as request bodies.
 fn filter(variable: Option<String>, verbose: bool) -> String {
     match variable.filter(|filter| !filter.is_empty()) {
-        Some(filter) => filter,
+        Some(filter) => with_inner_crates(&filter),
         None if verbose => "regent=debug".to_owned(),
         None => "off".to_owned(),
     }
+}
+
+/// Users name a module by its path in the library, such as `regent::reconcile`. Its records have the inner crate's name.
+fn with_inner_crates(filter: &str) -> String {
+    const LAYERS: [&str; 6] = ["store", "clients", "infra", "reconcile", "adopt", "verify"];
+    LAYERS.iter().fold(filter.to_owned(), |filter, layer| {
+        filter.replace(&format!("regent::{layer}"), &format!("regent_{layer}"))
+    })
 }
 
 /// The subscriber writes each record with a single call.
@@ -51,5 +59,19 @@ impl Write for LogWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_names_modules_by_their_public_paths() {
+        let typed = "regent::reconcile=debug,regent::infra::node=trace,regent::ops=info";
+        assert_eq!(
+            filter(Some(typed.to_owned()), false),
+            "regent_reconcile=debug,regent_infra::node=trace,regent::ops=info"
+        );
     }
 }

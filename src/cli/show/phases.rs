@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use regent_model::event::Event;
+
 use super::line::{duration, line, prefix};
-use crate::event::Event;
 
 /// Without spinners, a long phase prints a progress line at most this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
@@ -118,9 +119,7 @@ impl Phases {
                 self.finish(phase_of(step), &format!("{}{step}", prefix(node)), now)
             }
             Event::Progress { .. } | Event::Domain { .. } => Vec::new(),
-            Event::Observed { .. } | Event::Note { .. } | Event::Warning { .. } => {
-                line(event).into_iter().collect()
-            }
+            _ => line(event).into_iter().collect(),
         }
     }
 
@@ -202,9 +201,10 @@ fn list(items: &BTreeSet<String>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+    use regent_reconcile as reconcile;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile;
 
     fn started(step: &str, node: &str) -> Event {
         Event::StepStarted {

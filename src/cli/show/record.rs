@@ -51,8 +51,9 @@ impl EventLog {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::Event;
+
     use super::*;
-    use crate::event::Event;
 
     fn note(text: &str) -> Stamped {
         Stamped {

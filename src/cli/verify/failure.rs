@@ -1,11 +1,11 @@
 //! The hints and exit codes of the errors of `verify`, `rehearse`, `probe` and `node`.
 
 use camino::Utf8PathBuf;
+use regent_model::name::NodeName;
+use regent_verify::LocateError;
 
 use crate::cli::failure::Failure;
-use crate::name::NodeName;
 use crate::ops::verify::{Refusal, VerificationError};
-use crate::verify::LocateError;
 
 /// How an application gets into a twin.
 const DEPLOY_IN_TWIN: &str = "list the application under `manifests:` and its images under `images:` in cluster.yaml and run \
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_target_that_a_twin_lacks_gets_no_command_for_the_twin() {
-        let scenario = crate::verify::Scenario::power_cut("pod:a/app=b".parse().unwrap());
+        let scenario = regent_verify::Scenario::power_cut("pod:a/app=b".parse().unwrap());
         let missing = LocateError::NoNode {
             target: scenario.object().unwrap().clone(),
             why: "no pod".to_owned(),

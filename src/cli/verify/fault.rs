@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, value_parser};
+use regent_infra::fault::{self, Arguments, Component, Parameter};
+use regent_model::config::Limit;
+use regent_verify::{self as verify, Fault, RESTART, RESTART_STORED, Scenario, Target};
 
 use crate::cli::args::spelt;
-use crate::config::Limit;
-use crate::infra::fault::{self, Arguments, Component, Parameter};
-use crate::verify::{self, Fault, RESTART, RESTART_STORED, Scenario, Target};
 
 /// A fault and its target.
 #[derive(Debug, Args)]

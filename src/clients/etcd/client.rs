@@ -15,6 +15,7 @@ use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use regent_model::node_time;
 use rustix::net::sockopt;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -26,7 +27,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::wire;
 use super::{Consistency, KeyValue, MemberList, MemberStatus};
-use crate::node_time;
 
 /// The limit for a response, in case a member misbehaves. Callers limit the size of a page themselves.
 const MAX_ANSWER: usize = 64 << 20;
@@ -49,7 +49,7 @@ pub struct Identity {
 
 impl Identity {
     /// The default paths of the CA, certificate and key on control-plane and external etcd nodes.
-    pub const FILES: [&str; 3] = crate::config::layout::ETCD_CLIENT_FILES;
+    pub const FILES: [&str; 3] = regent_model::config::layout::ETCD_CLIENT_FILES;
 }
 
 impl std::fmt::Debug for Identity {

@@ -17,10 +17,10 @@ use serde::Serialize;
 pub use client::{Client, EtcdError, Identity};
 
 /// etcd's port for clients.
-pub const PORT: u16 = crate::config::layout::ETCD_PORT;
+pub const PORT: u16 = regent_model::config::layout::ETCD_PORT;
 
 /// etcd's port for peers.
-pub const PEER_PORT: u16 = crate::config::layout::ETCD_PEER_PORT;
+pub const PEER_PORT: u16 = regent_model::config::layout::ETCD_PEER_PORT;
 
 /// Returns the range of all keys below a path, which has no slash at its end.
 pub fn below(path: &str) -> [String; 2] {
@@ -116,7 +116,7 @@ pub fn peer_url(address: Ipv4Addr) -> String {
 
 /// A shell command for a member's node that prints an unauthenticated etcd path, `/metrics` or `/readyz`. Its exit
 /// status is that of curl. `path` is a constant, without quotes.
-pub(crate) fn ask_on_node(path: &str) -> String {
+pub fn ask_on_node(path: &str) -> String {
     let script = include_str!("../scripts/get-etcd-metrics-path.sh");
     format!("(: get-etcd-metrics-path.sh; set -- '{path}'\n{script})")
 }

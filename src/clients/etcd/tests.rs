@@ -12,10 +12,10 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rcgen::SanType;
+use regent_testing::authority::Authority;
 use tokio::net::TcpListener;
 
 use super::{Client, Identity};
-use crate::clients::kubernetes::authority::Authority;
 
 /// A member may close the connection after each response.
 #[tokio::test]

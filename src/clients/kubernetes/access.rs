@@ -61,7 +61,7 @@ impl Access<'_> {
     }
 
     /// Whether both lead to one cluster, judging by the CAs that they trust. False if either cannot be loaded.
-    pub(crate) async fn is_same_cluster(self, other: Access<'_>) -> bool {
+    pub async fn is_same_cluster(self, other: Access<'_>) -> bool {
         let own = self.config().await.ok().and_then(|it| it.root_cert);
         let others = other.config().await.ok().and_then(|it| it.root_cert);
         let both = own.zip(others);
@@ -179,7 +179,7 @@ users: [{name: one, user: {}}]
     /// Runs the proxy test in a child process, so that its environment does not affect other tests.
     #[test]
     fn case_proxy_of_the_environment() {
-        let test = "clients::kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";
+        let test = "kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";
         for proxy in ["http://proxy:3128", r"http://CORP\ada:pw@proxy:3128"] {
             let mut again = std::process::Command::new(std::env::current_exe().unwrap());
             again.args(["--exact", test]).env("HTTPS_PROXY", proxy);

@@ -48,7 +48,7 @@ impl Kubernetes {
     }
 
     /// Whether `kube-system` has this Service.
-    pub(crate) async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
+    pub async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
         let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
         let found = api.get_opt(name).await;
         Ok(found.map_err(failed("return a Service"))?.is_some())

@@ -33,7 +33,7 @@ const DENIED: [&str; 3] = ["denied the request", "denied request", "exceeded quo
 
 /// A write that an operation is going to make.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct DryRun {
+pub struct DryRun {
     /// What the write does, to follow "cannot".
     purpose: String,
     method: Method,
@@ -47,13 +47,13 @@ pub(crate) struct DryRun {
 
 /// A write that admission control would not let through.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rejection {
+pub struct Rejection {
     /// What the write does, to follow "cannot".
-    pub(crate) purpose: String,
+    pub purpose: String,
     /// The API server's message, which names the webhook or policy.
-    pub(crate) message: String,
+    pub message: String,
     /// Whether a webhook could not be called, as opposed to a denial.
-    pub(crate) unreachable: bool,
+    pub unreachable: bool,
 }
 
 impl DryRun {
@@ -73,7 +73,7 @@ impl DryRun {
     }
 
     /// An update of an existing object. Admission control sees it even though the patch is empty.
-    pub(crate) fn update(purpose: impl Into<String>, path: &str) -> Self {
+    pub fn update(purpose: impl Into<String>, path: &str) -> Self {
         Self::new(purpose, Method::PATCH, path.to_owned(), json!({}))
     }
 
@@ -91,21 +91,24 @@ impl DryRun {
         }
     }
 
-    pub(crate) fn cordon(node: &str) -> Self {
+    #[doc(hidden)]
+    pub fn cordon(node: &str) -> Self {
         Self {
             body: json!({ "spec": { "unschedulable": true } }),
             ..Self::update(format!("cordon {node}"), &format!("/api/v1/nodes/{node}"))
         }
     }
 
-    pub(crate) fn delete_node(node: &str) -> Self {
+    #[doc(hidden)]
+    pub fn delete_node(node: &str) -> Self {
         // The API server ignores the query of a DELETE that has a body.
         let options = json!({ "apiVersion": "v1", "kind": "DeleteOptions", "dryRun": ["All"] });
         let path = format!("/api/v1/nodes/{node}");
         Self::new(format!("delete Node {node}"), Method::DELETE, path, options)
     }
 
-    pub(crate) fn evict(pod: &HostedPod) -> Self {
+    #[doc(hidden)]
+    pub fn evict(pod: &HostedPod) -> Self {
         let HostedPod {
             namespace, name, ..
         } = pod;
@@ -118,7 +121,7 @@ impl DryRun {
     }
 
     /// A pod with these labels, standing for one that a controller or a kubelet is going to create.
-    pub(crate) fn create_pod(namespace: &str, labels: &BTreeMap<String, String>) -> Self {
+    pub fn create_pod(namespace: &str, labels: &BTreeMap<String, String>) -> Self {
         let security = json!({
             "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
             "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" },
@@ -132,7 +135,7 @@ impl DryRun {
     }
 
     /// The writes of `kubeadm token create` and of a kubelet's first start, which every join needs.
-    pub(crate) fn bootstrap() -> Vec<Self> {
+    pub fn bootstrap() -> Vec<Self> {
         let token = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token",
             "metadata": { "name": "bootstrap-token-regent" },
@@ -157,7 +160,7 @@ impl DryRun {
     }
 
     /// The writes of `kubeadm init phase upload-certs`.
-    pub(crate) fn upload_certificates() -> Vec<Self> {
+    pub fn upload_certificates() -> Vec<Self> {
         let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "kubeadm-certs" } });
         let role = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": { "name": "kubeadm:kubeadm-certs" },
@@ -172,7 +175,7 @@ impl DryRun {
     }
 
     /// The writes with which a kubelet registers its Node and reports that it is alive.
-    pub(crate) fn register(node: &str, planned: &BTreeMap<String, String>) -> Vec<Self> {
+    pub fn register(node: &str, planned: &BTreeMap<String, String>) -> Vec<Self> {
         // NodeRestriction stops a kubelet from setting most labels of Kubernetes' own domains.
         let mut labels = planned.clone();
         labels.retain(|key, _| !key.contains("kubernetes.io/") && !key.contains("k8s.io/"));
@@ -224,7 +227,7 @@ const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 impl Kubernetes {
     /// Sends the dry runs to the cluster of a kubeconfig, and returns those that admission control rejects, in order.
-    pub(crate) async fn rejections(
+    pub async fn rejections(
         kubeconfig: &Utf8Path,
         writes: &[DryRun],
     ) -> Result<Vec<Rejection>, KubernetesError> {
@@ -247,7 +250,7 @@ impl Kubernetes {
     }
 
     /// The writes that encrypt Secrets with a new key, for one Secret of each namespace.
-    pub(crate) async fn secret_rewrites(&self) -> Result<Vec<DryRun>, KubernetesError> {
+    pub async fn secret_rewrites(&self) -> Result<Vec<DryRun>, KubernetesError> {
         #[derive(Deserialize)]
         struct Named {
             metadata: ObjectMeta,
@@ -268,7 +271,7 @@ impl Kubernetes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::kubernetes::Fate;
+    use crate::kubernetes::Fate;
 
     fn eviction() -> DryRun {
         DryRun::evict(&HostedPod {

@@ -10,7 +10,7 @@ use super::{Kubernetes, KubernetesError, failed};
 
 impl Kubernetes {
     /// Returns the stored object with the kind, namespace and name of this one, if there is one.
-    pub(crate) async fn stored(&self, object: &Value) -> Result<Option<Value>, KubernetesError> {
+    pub async fn stored(&self, object: &Value) -> Result<Option<Value>, KubernetesError> {
         let (api, name) = self.api_of(object);
         match api.get(name).await {
             Ok(found) => Ok(Some(json!(found))),
@@ -21,7 +21,7 @@ impl Kubernetes {
     }
 
     /// Creates or updates an object by server-side apply.
-    pub(crate) async fn apply(&self, object: &Value) -> Result<(), KubernetesError> {
+    pub async fn apply(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         let forced = PatchParams::apply("regent").force();
         let applied = api.patch(name, &forced, &Patch::Apply(object)).await;
@@ -29,7 +29,7 @@ impl Kubernetes {
     }
 
     /// Deletes the object with the kind, namespace and name of this one, if there is one.
-    pub(crate) async fn delete_object(&self, object: &Value) -> Result<(), KubernetesError> {
+    pub async fn delete_object(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         match api.delete(name, &DeleteParams::background()).await {
             Ok(_) => Ok(()),
@@ -55,7 +55,7 @@ impl Kubernetes {
 impl KubernetesError {
     /// Whether a write may succeed later: its kind is not served yet, its namespace is still being deleted, or the
     /// control plane is busy.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub fn may_pass(&self) -> bool {
         let Self::Request { source, .. } = self else {
             return false;
         };

@@ -10,7 +10,7 @@ use super::{Kubernetes, KubernetesError, failed};
 
 /// The destination of connections to one port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Backends {
+pub enum Backends {
     /// A cluster IP, which kube-proxy serves on every node.
     ClusterIp(SocketAddrV4),
     /// The ready endpoints of a headless Service, each with the name of its Node.
@@ -21,7 +21,7 @@ pub(crate) enum Backends {
 
 impl Kubernetes {
     /// Looks up a port, by number or name, of the Service `NAMESPACE/NAME`. `None` means its only TCP port.
-    pub(crate) async fn backends(
+    pub async fn backends(
         &self,
         service: &str,
         port: Option<&str>,

@@ -5,15 +5,15 @@ pub(super) mod owners;
 use std::collections::BTreeMap;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::KubernetesVersion;
+use regent_model::config::layout::{API_PORT, CERTIFICATES_DIR};
+use regent_model::config::yaml;
+use regent_model::plan::custom::VOLUME_PREFIX;
+use regent_model::plan::render::kubeadm::configuration;
+use regent_model::plan::{Plan, is_kubeadms, is_written};
 use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError};
-use crate::config::KubernetesVersion;
-use crate::config::layout::{API_PORT, CERTIFICATES_DIR};
-use crate::config::yaml;
-use crate::plan::custom::VOLUME_PREFIX;
-use crate::plan::render::kubeadm::configuration;
-use crate::plan::{Plan, is_kubeadms, is_written};
 
 pub(super) const MAP: &str = "kubeadm-config";
 pub(super) const KEY: &str = "ClusterConfiguration";
@@ -68,7 +68,7 @@ impl KubeadmSettings {
     }
 
     /// Reads it from a `ClusterConfiguration`.
-    pub(crate) fn read(configuration: &Value) -> Self {
+    pub fn read(configuration: &Value) -> Self {
         Self::said(configuration, &MANAGED_KEYS)
     }
 
@@ -235,7 +235,7 @@ impl Kubernetes {
     }
 
     /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
-    pub(crate) async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
+    pub async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
         let text = self.config_value("kube-system", MAP, KEY).await?;
         Ok(text.as_deref().and_then(parsed).unwrap_or_default())
     }
@@ -264,8 +264,9 @@ impl Kubernetes {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     /// As kubeadm 1.35 keeps it.
     const KEPT: &str = "apiServer:

@@ -9,13 +9,13 @@ use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::api::Api;
 use kube::config::Kubeconfig;
+use regent_model::config::{Endpoint, yaml};
+use regent_model::plan::Plan;
 use serde_json::json;
 
 use super::addons::patched;
 use super::kubeconfig::{parse, plain};
 use super::{KubeadmSettings, Kubernetes, KubernetesError, configuration, failed};
-use crate::config::{Endpoint, yaml};
-use crate::plan::Plan;
 
 /// The state of the objects that `kubeadm init` creates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -91,7 +91,7 @@ impl Named {
 
 /// Whether a server, as a URL or `HOST[:PORT]`, is on the client's own node: its API server, or a proxy in front of all
 /// API servers, as Kubespray runs on workers.
-pub(crate) fn is_loopback(server: &str) -> bool {
+pub fn is_loopback(server: &str) -> bool {
     let place = server.trim_start_matches("https://");
     let host = place.split([':', '/']).next().unwrap_or_default();
     host == "localhost"
@@ -283,12 +283,13 @@ fn named_in(kubeconfig: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::authority::Authority;
+
     use super::*;
-    use crate::clients::kubernetes::authority::Authority;
 
     #[test]
     fn an_only_api_server_may_be_named_as_the_endpoint() {
-        let plan = crate::plan::derive::tests::planned(|spec| {
+        let plan = regent_model::fixture::planned(|spec| {
             (spec.control_plane.count, spec.control_plane.endpoint) = (1, Endpoint::None);
         });
         let named = |configuration: Option<&str>| Named {
@@ -303,7 +304,7 @@ mod tests {
     /// Without `controlPlaneEndpoint`, kubeadm joins no control-plane node.
     #[test]
     fn several_api_servers_need_a_control_plane_endpoint() {
-        let plan = crate::plan::derive::tests::planned(|spec| {
+        let plan = regent_model::fixture::planned(|spec| {
             spec.control_plane.endpoint = Endpoint::None;
         });
         let named = Named::of(&plan);
@@ -322,7 +323,7 @@ mod tests {
         let authority = Authority::new();
         let kubeconfig =
             authority.kubeconfig("api.example.org:8443", &authority.leaf(Vec::new(), None));
-        let mut plan = crate::plan::derive::tests::planned(|_| {});
+        let mut plan = regent_model::fixture::planned(|_| {});
         let read = |text: &str| serde_json::to_value(parse(text).unwrap()).unwrap();
         let same = addressed(&kubeconfig, &plan).unwrap();
         assert_eq!(read(&same), read(&kubeconfig));
@@ -357,7 +358,7 @@ clusters: [{name: one, cluster: {server: 'https://10.0.0.1:6443', certificate-au
 users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5, client-key: /etc/x, tokenFile: /etc/x, exec: {command: x}, \
                auth-provider: {name: gcp, config: {cmd-path: x}}}}]
 ";
-        let plan = crate::plan::derive::tests::planned(|_| {});
+        let plan = regent_model::fixture::planned(|_| {});
         let told = addressed(text, &plan).unwrap();
         assert!(told.contains("Y2E=") && told.contains("Y3J0") && told.contains("a2V5"));
         let found = ["/etc/x", "http://x", "insecure", "exec", "auth-provider"];

@@ -157,7 +157,7 @@ pub(super) fn failed(what: &'static str) -> impl Fn(kube::Error) -> KubernetesEr
 }
 
 /// Formats the message of an error response as one bounded line, followed by its status code.
-pub(crate) fn server_message(code: u16, message: &str) -> String {
+pub fn server_message(code: u16, message: &str) -> String {
     let mut message = one_line(message);
     if message.is_empty() {
         let status = StatusCode::from_u16(code).ok();

@@ -18,7 +18,7 @@ const LEAVING: &str = "regent/leaving";
 const CORDONED: &str = "regent/cordoned";
 
 /// The prefix of the namespaces of `verify`. Pods that an interrupted run leaves there are disposable.
-pub(crate) const VERIFICATION: &str = "regent-verify-";
+pub const VERIFICATION: &str = "regent-verify-";
 
 /// The progress of a Node's drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Leaving {
     }
 
     /// Reads the progress from a Node. A Node that was uncordoned since no longer counts as drained.
-    pub(crate) fn of(node: &Node) -> Option<Self> {
+    pub fn of(node: &Node) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let cordoned = node.spec.as_ref()?.unschedulable == Some(true);
         match annotations.get(LEAVING)?.as_str() {

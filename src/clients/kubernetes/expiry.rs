@@ -6,11 +6,11 @@ use camino::Utf8Path;
 use hyper::{Response, StatusCode};
 use jiff::Timestamp;
 use kube::config::{AuthInfo, Kubeconfig};
+use regent_model::certificate;
 use tower::BoxError;
 
 use super::KubernetesError;
 use super::retry::has_expired;
-use crate::certificate;
 
 /// When a kubeconfig's client certificate expires, if it has one.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +59,7 @@ impl Expiry {
 
 /// Fails if a lab's admin kubeconfig has expired. A missing or damaged file passes: the client that reads it reports
 /// that.
-pub(crate) fn check_admin_kubeconfig(path: &Utf8Path) -> Result<(), KubernetesError> {
+pub fn check_admin_kubeconfig(path: &Utf8Path) -> Result<(), KubernetesError> {
     let file = Kubeconfig::read_from(path).ok();
     let user = file.and_then(|file| file.auth_infos.into_iter().next()?.auth_info);
     user.map_or(Ok(()), |user| Expiry::of(&user, true).check())

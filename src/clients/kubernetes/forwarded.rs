@@ -25,7 +25,7 @@ pub(super) fn redirect(config: &mut kube::Config) {
 }
 
 /// Returns a kubeconfig for the local port of this one's server, or `None` if it has none.
-pub(crate) fn forwarded_kubeconfig(text: &str) -> Option<String> {
+pub fn forwarded_kubeconfig(text: &str) -> Option<String> {
     let mut file = parse(text).ok()?;
     let cluster = file.clusters.first_mut()?.cluster.as_mut()?;
     let (url, name) = local(cluster.server.as_deref()?)?;

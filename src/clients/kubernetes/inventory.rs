@@ -10,11 +10,11 @@ mod risks;
 mod selectors;
 
 pub(super) use budgets::is_ready;
-pub(crate) use budgets::{BlockedDrain, Outlook};
-pub(crate) use host_needs::{HostNeed, Needed, Workloads, volume_needs};
-pub(crate) use local_data::{Confidence, DataKind, LocalData};
-pub(crate) use risks::{Risk, RiskKind};
-pub(crate) use selectors::HOSTNAME;
+pub use budgets::{BlockedDrain, Outlook};
+pub use host_needs::{HostNeed, Needed, Workloads, volume_needs};
+pub use local_data::{Confidence, DataKind, LocalData};
+pub use risks::{Risk, RiskKind};
+pub use selectors::HOSTNAME;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,15 +22,15 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::api::ObjectMeta;
+use regent_model::plan::render::addons;
 use serde::Deserialize;
 
 use super::eviction::hosted;
 use super::{Fate, HostedPod, Kubernetes, KubernetesError};
-use crate::plan::render::addons;
 
 /// The cluster's Nodes, pods, volumes, disruption budgets and pod templates.
 #[derive(Debug, Default)]
-pub(crate) struct Inventory {
+pub struct Inventory {
     nodes: Vec<Node>,
     /// Scheduled pods by the name of their node; unscheduled ones under the empty name.
     pods: HashMap<String, Vec<Pod>>,
@@ -86,18 +86,18 @@ impl Workload {
 
 /// A pod that a drain would evict.
 #[derive(Debug, Clone)]
-pub(crate) struct Evictable {
-    pub(crate) pod: HostedPod,
-    pub(crate) labels: BTreeMap<String, String>,
+pub struct Evictable {
+    pub pod: HostedPod,
+    pub labels: BTreeMap<String, String>,
     /// The UID of its controller.
-    pub(crate) controller: Option<String>,
+    pub controller: Option<String>,
     /// Whether it has an `emptyDir` volume on disk.
-    pub(crate) has_scratch_space: bool,
+    pub has_scratch_space: bool,
 }
 
 impl Kubernetes {
     /// Reads the inventory.
-    pub(crate) async fn inventory(&self) -> Result<Inventory, KubernetesError> {
+    pub async fn inventory(&self) -> Result<Inventory, KubernetesError> {
         let templates = async |path, kind| {
             let all = self.list_in_pages::<Workload>(path, "list workloads");
             let all = all.await?.into_iter();
@@ -126,14 +126,14 @@ impl Kubernetes {
 
 impl Inventory {
     /// The pods of a node that no controller would recreate, as `namespace/name`.
-    pub(crate) fn unmanaged_pods(&self, node: &str) -> Vec<String> {
+    pub fn unmanaged_pods(&self, node: &str) -> Vec<String> {
         let pods = self.pods_on(node).iter().map(hosted);
         let unmanaged = pods.filter(|pod| pod.fate == Fate::Lost);
         unmanaged.map(|pod| pod.to_string()).collect()
     }
 
     /// The pods that a drain of the node would evict.
-    pub(crate) fn evictable_pods(&self, node: &str) -> Vec<Evictable> {
+    pub fn evictable_pods(&self, node: &str) -> Vec<Evictable> {
         let pods = self.evicted_from(node).map(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             let controller = owners.find(|owner| owner.controller == Some(true));
@@ -195,7 +195,7 @@ fn qualified(meta: &ObjectMeta) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;

@@ -7,10 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use camino::Utf8Path;
 use jiff::Timestamp;
 use kube::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
+use regent_model::certificate;
+use regent_model::config::yaml;
 use serde_json::{Map, Value, json};
-
-use crate::certificate;
-use crate::config::yaml;
 
 /// Reads the text of a kubeconfig. An error repeats none of it: it may hold a key.
 pub(super) fn parse(text: &str) -> Result<Kubeconfig, KubeconfigError> {
@@ -139,8 +138,9 @@ fn has_expired(user: &AuthInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::authority::Authority;
+
     use super::*;
-    use crate::clients::kubernetes::authority::Authority;
 
     /// A truncated file must count as unusable, or `up` would keep it and fail every time.
     #[test]

@@ -6,6 +6,9 @@ use std::ops::Not;
 
 use k8s_openapi::api::core::v1::{self as api, Node};
 use kube::api::Api;
+use regent_model::config::Taint;
+use regent_model::name::NodeName;
+use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -13,9 +16,6 @@ use super::node_metadata::{is_bound_to, is_controller_taint};
 use super::schedulable::{closed, transition};
 use super::status::taint_in_words;
 use super::{Kubernetes, KubernetesError, NodeStatus, failed};
-use crate::config::Taint;
-use crate::name::NodeName;
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole};
 
 fn written(taint: &Taint) -> String {
     taint_in_words(&taint.key, &taint.value, &taint.effect)
@@ -89,14 +89,14 @@ impl From<NodeStatus> for LabelsAndTaints {
 impl LabelsAndTaints {
     /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's
     /// defaults stay until it has marked the node.
-    pub(crate) fn before_marking(mut self) -> Option<Self> {
+    pub fn before_marking(mut self) -> Option<Self> {
         self.labels.remove(CONTROL_PLANE);
         self.removed_labels.clear();
         (self.cordoned || !self.customisations().is_empty()).then_some(self)
     }
 
     /// Names the labels, annotations and taints that neither kubeadm nor Kubernetes sets by default.
-    pub(crate) fn customisations(&self) -> Vec<String> {
+    pub fn customisations(&self) -> Vec<String> {
         let is_default = |key: &&String| {
             let key = key.trim_start_matches("beta.");
             key == CONTROL_PLANE || key == UNBALANCED || key.starts_with("kubernetes.io/")
@@ -117,7 +117,7 @@ impl LabelsAndTaints {
     }
 
     /// Returns the keys of the annotations that are tied to the old machine, if the node now has another `address`.
-    pub(crate) fn invalid_at(&self, address: Ipv4Addr) -> Vec<String> {
+    pub fn invalid_at(&self, address: Ipv4Addr) -> Vec<String> {
         let old = self.address.as_ref();
         let Some(old) = old.filter(|old| **old != address.to_string()) else {
             return Vec::new();
@@ -159,7 +159,7 @@ impl NodeStatus {
     }
 
     /// Sets the planned labels and taints, and kubeadm's on a control-plane node that is not schedulable.
-    pub(crate) fn bear(&mut self, node: &NodePlan) {
+    pub fn bear(&mut self, node: &NodePlan) {
         let node = match node.role == NodeRole::ControlPlane && !node.schedulable {
             true => &closed(node.clone()),
             false => node,

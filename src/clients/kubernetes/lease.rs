@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1 as coordination;
 use kube::api::{Api, Patch, PatchParams};
+use regent_model::node_time;
 
 use super::{Kubernetes, KubernetesError, failed};
-use crate::node_time;
 
 /// A lease that a kubelet renews.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

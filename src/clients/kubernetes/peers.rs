@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use regent_model::plan::{CONTROL_PLANE, NodePlan};
+
 use super::labels::{UNBALANCED, by_file, taint_of};
 use super::node_metadata::{describes_machine, is_bound_to, is_controller_taint};
 use super::schedulable::closed;
 use super::status::taint_in_words;
 use super::{LabelsAndTaints, NodeStatus};
-use crate::plan::{CONTROL_PLANE, NodePlan};
 
 /// The prefix of labels that name a node's role.
 const ROLE: &str = "node-role.kubernetes.io/";
@@ -17,11 +18,11 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The other Nodes of one role.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(Vec<LabelsAndTaints>);
+pub struct Peers(Vec<LabelsAndTaints>);
 
 impl Peers {
     /// Adds a peer, without what its `plans` set: `cluster.yaml` decides that for each node.
-    pub(crate) fn add(&mut self, mut peer: LabelsAndTaints, plans: &[&NodePlan]) {
+    pub fn add(&mut self, mut peer: LabelsAndTaints, plans: &[&NodePlan]) {
         let mut plans: Vec<_> = plans.iter().map(|plan| by_file(plan)).collect();
         // `schedulable` decides on kubeadm's taint and label, whether or not the peer has been changed yet. The first
         // plan is the wanted one.
@@ -50,7 +51,7 @@ impl Peers {
     ///
     /// A single peer does not show whether a setting is meant for the role or for that machine. It passes on only its
     /// role labels and the removal of kubeadm's defaults.
-    pub(crate) fn inherited(&self) -> LabelsAndTaints {
+    pub fn inherited(&self) -> LabelsAndTaints {
         let several = self.0.len() > 1;
         let mut labels = self.shared(|peer| &peer.labels);
         labels.retain(|key, _| {
@@ -89,7 +90,7 @@ impl Peers {
 
     /// Names the labels, annotations and taints that every peer has, with any value, and that `node` lacks. Annotation
     /// values may be confidential and are left out.
-    pub(crate) fn lacking_on(&self, node: &NodeStatus) -> Vec<String> {
+    pub fn lacking_on(&self, node: &NodeStatus) -> Vec<String> {
         let labels = self.common(|peer| peer.labels.keys()).into_iter();
         let labels = labels.filter(|key| !node.labels.contains_key(*key));
         let annotations = self.common(|peer| peer.annotations.keys()).into_iter();

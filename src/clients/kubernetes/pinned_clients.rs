@@ -19,18 +19,18 @@ type Maps = BTreeMap<(String, String), BTreeMap<String, String>>;
 
 /// A DaemonSet or Deployment whose pods use only one node's API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PinnedClient {
+pub struct PinnedClient {
     kind: &'static str,
     namespace: String,
     name: String,
     /// The node's address or name.
-    pub(crate) host: String,
+    pub host: String,
     /// The ConfigMap key that holds the host, unless the pod template does.
     source: Option<Key>,
     /// The key in the same ConfigMap that holds the port.
     port_key: Option<String>,
     /// The Helm release that would undo a manual change.
-    pub(crate) release: Option<String>,
+    pub release: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl fmt::Display for PinnedClient {
 impl PinnedClient {
     /// The command that points its pods at another server. The API admits no character in names and keys that a shell
     /// would interpret.
-    pub(crate) fn command(&self, host: &str, port: u16) -> String {
+    pub fn command(&self, host: &str, port: u16) -> String {
         let kubectl = format!("kubectl --namespace {}", self.namespace);
         let workload = format!("{}/{}", self.kind.to_lowercase(), self.name);
         let Some(Key { map, key }) = &self.source else {
@@ -67,7 +67,7 @@ impl PinnedClient {
 
 impl Kubernetes {
     /// Lists the DaemonSets and Deployments whose API server is one of these addresses or names.
-    pub(crate) async fn pinned_clients(
+    pub async fn pinned_clients(
         &self,
         nodes: &BTreeSet<String>,
     ) -> Result<Vec<PinnedClient>, KubernetesError> {

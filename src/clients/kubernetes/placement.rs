@@ -15,7 +15,8 @@ const API_SERVER_IDENTITY: &str = "apiserver.kubernetes.io/identity";
 
 /// The pods to list.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum PodQuery<'a> {
+#[doc(hidden)]
+pub enum PodQuery<'a> {
     Name(&'a str),
     /// A label selector.
     Labels(&'a str),
@@ -23,12 +24,13 @@ pub(crate) enum PodQuery<'a> {
 
 /// A pod and its node. It displays as `namespace/name`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PlacedPod {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+#[doc(hidden)]
+pub struct PlacedPod {
+    pub namespace: String,
+    pub name: String,
     /// None if the pod is pending, has finished or is terminating.
-    pub(crate) running_on: Option<String>,
-    pub(crate) ready: bool,
+    pub running_on: Option<String>,
+    pub ready: bool,
 }
 
 impl fmt::Display for PlacedPod {
@@ -39,11 +41,11 @@ impl fmt::Display for PlacedPod {
 
 /// The holder of a Lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HeldLease {
+pub struct HeldLease {
     /// Its identity; empty if the Lease was released.
-    pub(crate) holder: String,
+    pub holder: String,
     /// The host name, if this is an API server's identity Lease.
-    pub(crate) api_server_host: Option<String>,
+    pub api_server_host: Option<String>,
 }
 
 /// The node of a pod that runs and is not terminating.
@@ -55,7 +57,7 @@ pub(super) fn running_on(pod: &Pod) -> Option<&str> {
 
 impl Kubernetes {
     /// Lists pods in one namespace, or in all.
-    pub(crate) async fn placed_pods(
+    pub async fn placed_pods(
         &self,
         namespace: Option<&str>,
         query: PodQuery<'_>,
@@ -81,7 +83,7 @@ impl Kubernetes {
     }
 
     /// Returns the holder of a Lease, or none if there is no such Lease.
-    pub(crate) async fn held_lease(
+    pub async fn held_lease(
         &self,
         namespace: &str,
         name: &str,

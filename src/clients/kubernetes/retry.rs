@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use hyper::{Request, Response};
 use kube::client::Body;
 use kube::client::retry::RetryPolicy;
+use regent_model::node_time;
 use rustls::CertificateError::{Expired, ExpiredContext};
 use tokio::time::Sleep;
 use tower::BoxError;
 use tower::retry::Policy;
 
 use super::KubernetesError;
-use crate::node_time;
 
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -1,8 +1,9 @@
 //! `controlPlane.schedulable`, expressed as changes of planned labels and taints.
 
+use regent_model::config::Taint;
+use regent_model::plan::{CONTROL_PLANE, NodePlan};
+
 use super::labels::{UNBALANCED, by_file};
-use crate::config::Taint;
-use crate::plan::{CONTROL_PLANE, NodePlan};
 
 /// Returns a node's plan with what its Node must have, and its previous plan with what the Node must lose.
 ///
@@ -39,9 +40,10 @@ pub(super) fn closed(mut node: NodePlan) -> NodePlan {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::clients::kubernetes::{LabelsAndTaints, NodeStatus, Peers};
-    use crate::plan::derive::tests::planned;
+    use crate::kubernetes::{LabelsAndTaints, NodeStatus, Peers};
 
     fn m1(schedulable: bool) -> NodePlan {
         let plan = planned(|spec| spec.control_plane.schedulable = schedulable);

@@ -29,11 +29,11 @@ const USAGES: [&str; 3] = ["digital signature", "key encipherment", "server auth
 
 /// A CSR for a kubelet's serving certificate that is neither approved nor denied.
 #[derive(Debug)]
-pub(crate) struct ServingRequest(CertificateSigningRequest);
+pub struct ServingRequest(CertificateSigningRequest);
 
 /// Why a CSR is not the one that a node's kubelet would make.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RequestMismatch {
+pub enum RequestMismatch {
     #[error("its requester is not the node's kubelet")]
     Requester,
     #[error("it asks for another signer or usage than a kubelet's serving certificate has")]
@@ -47,18 +47,18 @@ pub(crate) enum RequestMismatch {
 }
 
 impl ServingRequest {
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.0.metadata.name.as_deref().unwrap_or_default()
     }
 
     /// The node whose kubelet made the request, as the API server authenticated it.
-    pub(crate) fn node(&self) -> Option<&str> {
+    pub fn node(&self) -> Option<&str> {
         self.0.spec.username.as_deref()?.strip_prefix(NODE_USER)
     }
 
     /// Checks that the request comes from `node` and asks for nothing but its name and `address`. Both must come from
     /// the plan: a kubelet can put any address into its Node's status.
-    pub(crate) fn check(&self, node: &str, address: Ipv4Addr) -> Result<(), RequestMismatch> {
+    pub fn check(&self, node: &str, address: Ipv4Addr) -> Result<(), RequestMismatch> {
         let CertificateSigningRequestSpec {
             groups,
             request,
@@ -128,7 +128,7 @@ fn check_pkcs10(pem: &[u8], node: &str, address: Ipv4Addr) -> Result<(), Request
 
 impl Kubernetes {
     /// Lists the pending CSRs for kubelets' serving certificates.
-    pub(crate) async fn serving_requests(&self) -> Result<Vec<ServingRequest>, KubernetesError> {
+    pub async fn serving_requests(&self) -> Result<Vec<ServingRequest>, KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let params = ListParams::default().fields(&format!("spec.signerName={SIGNER}"));
         let list = api.list(&params).await;
@@ -142,10 +142,7 @@ impl Kubernetes {
     }
 
     /// True if the requester's Node exists, and already did when the request was made.
-    pub(crate) async fn is_current(
-        &self,
-        request: &ServingRequest,
-    ) -> Result<bool, KubernetesError> {
+    pub async fn is_current(&self, request: &ServingRequest) -> Result<bool, KubernetesError> {
         let Some(name) = request.node() else {
             return Ok(false);
         };
@@ -155,7 +152,7 @@ impl Kubernetes {
     }
 
     /// Approves a request that has passed [`ServingRequest::check`]. Fails if it has changed since it was listed.
-    pub(crate) async fn approve(&self, request: &ServingRequest) -> Result<(), KubernetesError> {
+    pub async fn approve(&self, request: &ServingRequest) -> Result<(), KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let patch = Patch::Merge(json!({
             "metadata": { "resourceVersion": request.0.metadata.resource_version },
@@ -174,7 +171,7 @@ impl Kubernetes {
     }
 
     /// Checks that the API server reaches a node's kubelet, as it must for `kubectl logs` and `kubectl exec`.
-    pub(crate) async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
+    pub async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
         let what = failed("reach the kubelet");
         let request = http_get(&format!("/api/v1/nodes/{node}/proxy/healthz"));
         let request = request.map_err(|error| what(kube::Error::HttpError(error)))?;
@@ -183,41 +180,16 @@ impl Kubernetes {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use proptest::prelude::*;
-    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+    use regent_testing::serving::{pkcs10, request};
     use serde_json::Value;
 
     use super::*;
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 31);
-
-    fn pkcs10(subject: &str, group: &str, names: &[&str]) -> String {
-        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-        let mut params = CertificateParams::new(names).unwrap();
-        params.distinguished_name = DistinguishedName::new();
-        let name = &mut params.distinguished_name;
-        name.push(DnType::OrganizationName, group);
-        name.push(DnType::CommonName, format!("{NODE_USER}{subject}"));
-        let request = params.serialize_request(&KeyPair::generate().unwrap());
-        request.unwrap().pem().unwrap()
-    }
-
-    /// The CSR with which the kubelet of `node` asks for `names`.
-    pub(crate) fn request(node: &str, names: &[&str]) -> Value {
-        json!({
-            "metadata": { "name": format!("csr-{node}") },
-            "spec": {
-                "username": format!("{NODE_USER}{node}"),
-                "groups": [NODES, "system:authenticated"],
-                "signerName": SIGNER,
-                "usages": ["digital signature", "server auth"],
-                "request": STANDARD.encode(pkcs10(node, NODES, names)),
-            },
-        })
-    }
 
     #[test]
     fn only_the_request_of_the_node_itself_passes() {

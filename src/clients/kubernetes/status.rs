@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodSpec, Taint};
+use regent_model::plan::CONTROL_PLANE;
 
 use super::Leaving;
 use super::node_metadata::{is_cordoned_by_user, user_annotations};
-use crate::plan::CONTROL_PLANE;
 
 /// A node as the API shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -53,7 +53,7 @@ pub(super) fn taint_in_words(key: &str, value: &str, effect: &str) -> String {
 
 impl NodeStatus {
     /// Indexes Nodes, for code that looks up many of them.
-    pub(crate) fn by_name(nodes: &[Self]) -> HashMap<&str, &Self> {
+    pub fn by_name(nodes: &[Self]) -> HashMap<&str, &Self> {
         let nodes = nodes.iter().rev();
         nodes.map(|node| (node.name.as_str(), node)).collect()
     }

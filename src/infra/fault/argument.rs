@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use regent_model::config::Limit;
+
 use super::Component;
-use crate::config::Limit;
 
 /// The argument that a fault takes. Each selects one field of [`Arguments`], and has one command-line flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parameter {
+#[doc(hidden)]
+pub enum Parameter {
     Percent,
     Delay,
     Offset,
@@ -16,15 +18,17 @@ pub(crate) enum Parameter {
 
 /// A value for every [`Parameter`]. A fault reads only its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Arguments {
-    pub(crate) percent: u8,
-    pub(crate) delay: Duration,
-    pub(crate) offset: Duration,
-    pub(crate) component: Component,
+#[doc(hidden)]
+pub struct Arguments {
+    pub percent: u8,
+    pub delay: Duration,
+    pub offset: Duration,
+    pub component: Component,
 }
 
 impl Arguments {
-    pub(crate) const DEFAULT: Self = Self {
+    #[doc(hidden)]
+    pub const DEFAULT: Self = Self {
         percent: 20,
         delay: Duration::from_millis(200),
         offset: Duration::from_secs(300),

@@ -14,11 +14,12 @@ mod packet_loss;
 
 use std::time::Duration;
 
+use regent_model::config::Driver;
+use regent_model::name::NodeName;
+
 use super::definition::{About, Effect, InNodeFault};
 use super::{Arguments, Component};
-use crate::config::Driver;
-use crate::infra::provider;
-use crate::name::NodeName;
+use crate::provider;
 
 /// Defines [`Impairment`] and [`Fault::ALL`]. An entry names a variant, the field of [`Arguments`] that it carries, and
 /// the module in which a struct of the same name and shape implements [`InNodeFault`].
@@ -49,7 +50,7 @@ macro_rules! catalogue {
             ];
 
             /// The same fault with its argument taken from `arguments`.
-            pub(crate) fn with(self, arguments: Arguments) -> Self {
+            pub fn with(self, arguments: Arguments) -> Self {
                 match self {
                     Self::Outside(_) => self,
                     $(Self::Within(Impairment::$variant { .. }) => {
@@ -110,7 +111,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub(crate) fn about(self) -> About {
+    #[doc(hidden)]
+    pub fn about(self) -> About {
         match self {
             Self::Outside(fault) => outside::definition(fault).about,
             Self::Within(impairment) => impairment.definition().about(),
@@ -118,7 +120,8 @@ impl Fault {
     }
 
     /// The fault with this name, and its default argument.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|fault| fault.name() == name)
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::plan::{NodePlan, NodeRole};
+use regent_model::plan::{NodePlan, NodeRole};
 
 /// A Kubernetes component of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,27 +1,28 @@
 //! The types in which the catalogue defines a fault.
 
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+
 use super::{Parameter, Reach};
-use crate::infra::provider::Strength;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::provider::Strength;
 
 /// The facts about a fault that do not depend on its argument or on the node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct About {
+pub struct About {
     /// Its name in commands and matrices. Records and evidence store it, so it cannot change.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Its name in `regent node` in release 0.1.0, which remains as a hidden alias.
-    pub(crate) alias: Option<&'static str>,
+    pub alias: Option<&'static str>,
     /// One line for `--help`.
-    pub(crate) help: &'static str,
-    pub(crate) parameter: Option<Parameter>,
-    pub(crate) effect: Effect,
-    pub(crate) on_server: ServerImpact,
+    pub help: &'static str,
+    pub parameter: Option<Parameter>,
+    pub effect: Effect,
+    pub on_server: ServerImpact,
 }
 
 /// The state that a node is expected to be in while a fault is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// The node is off, and its init process is gone.
     Off,
     /// The node is frozen, and keeps its memory.
@@ -36,7 +37,7 @@ pub(crate) enum Effect {
 
 /// What a fault does to the other workloads of an existing server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ServerImpact {
+pub enum ServerImpact {
     /// It affects only Kubernetes.
     NodeOnly,
     /// The server's firewall drops all traffic but regent's SSH connection.

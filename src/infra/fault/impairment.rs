@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use regent_model::config::Driver;
+use regent_model::plan::NodePlan;
+
 use super::definition::{Measurement, Trial};
 use super::{Fault, Impairment, Reach, ServerImpact, script};
-use crate::config::Driver;
-use crate::infra::node::{Node, NodeError};
-use crate::infra::provider::{self, Strength};
-use crate::plan::NodePlan;
+use crate::node::{Node, NodeError};
+use crate::provider::{self, Strength};
 
 /// The scripts do little work, but an emulated machine is slow at everything.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,7 +25,8 @@ impl Impairment {
     }
 
     /// Whether the fault can be measured only while packets go to and from the node.
-    pub(crate) fn needs_traffic(self) -> bool {
+    #[doc(hidden)]
+    pub fn needs_traffic(self) -> bool {
         self.definition().needs_traffic()
     }
 
@@ -106,8 +108,9 @@ async fn run(node: &Node, script: String) -> Result<String, NodeError> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     /// Shared disks, clocks and memory are left alone, and the etcd faults need a node with an etcd member.
     #[test]

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
 use tokio::sync::Mutex;
 
 use super::{Fault, Impairment, Reach};
-use crate::infra::lab::{ActiveFault, LabError};
-use crate::infra::node::{Node, NodeError};
-use crate::infra::provider::{self, Capabilities, ProviderError, Strength};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::lab::{ActiveFault, LabError};
+use crate::node::{Node, NodeError};
+use crate::provider::{self, Capabilities, ProviderError, Strength};
+use crate::site::Site;
 
 /// How long a healed node may take to answer. An emulated machine boots for a minute or more.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -83,7 +83,7 @@ pub fn strength_within(plan: &Plan, node: &NodePlan, impairment: Impairment) -> 
 }
 
 /// The [`strength`] of any fault in a lab that does not exist yet, as far as its plan shows.
-pub(crate) fn strength_in_planned_lab(plan: &Plan, node: &NodePlan, fault: Fault) -> Strength {
+pub fn strength_in_planned_lab(plan: &Plan, node: &NodePlan, fault: Fault) -> Strength {
     match fault {
         Fault::Within(impairment) => strength_within(plan, node, impairment),
         Fault::Outside(_) if Capabilities::of(plan).own_kernel => Strength::Full,

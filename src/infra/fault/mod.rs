@@ -1,6 +1,6 @@
 //! The faults that `regent node`, `regent verify` and matrices inject into nodes.
 //!
-//! The provider injects some faults from outside ([`provider::Fault`](crate::infra::provider::Fault)). Commands on the
+//! The provider injects some faults from outside ([`provider::Fault`](crate::provider::Fault)). Commands on the
 //! node cause the others ([`Impairment`]). The `catalogue` module defines both kinds.
 //!
 //! A fault is in the lab's record from before its injection until it is reverted, so it is still known if regent is
@@ -16,12 +16,12 @@ mod naming;
 mod reach;
 mod script;
 
-pub(crate) use argument::{Arguments, Parameter};
+pub use argument::{Arguments, Parameter};
 pub use catalogue::{Fault, Impairment};
 pub use component::Component;
-pub(crate) use definition::{Effect, ServerImpact};
+pub use definition::{Effect, ServerImpact};
 pub use impairment::set_clock;
-pub(crate) use injection::strength_in_planned_lab;
+pub use injection::strength_in_planned_lab;
 pub use injection::{
     FaultError, inject, missing, revert, reverted, seen, strength, strength_within,
 };

@@ -48,7 +48,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::infra::provider;
+    use crate::provider;
 
     #[test]
     fn a_fault_is_written_with_its_argument() {

@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use crate::config::Driver;
-use crate::plan::{NodeKind, NodePlan, Plan};
+use regent_model::config::Driver;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 /// The resources that an in-node fault may affect: only those that the node does not share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

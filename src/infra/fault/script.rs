@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use regent_clients::etcd;
+
 use super::definition::{Measurement, Revert};
 use super::{Fault, Impairment, Reach, ServerImpact};
-use crate::clients::etcd;
-use crate::infra::provider::Strength;
+use crate::provider::Strength;
 
 /// Where a node keeps what it needs to revert its faults. Like the faults, it does not survive a reboot.
 pub(super) const STATE_DIR: &str = "/run/regent-fault";
@@ -160,8 +161,9 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::time::Duration;
 
+    use regent_model::config::Driver;
+
     use super::*;
-    use crate::config::Driver;
 
     const LAB: Reach = Reach::Lab {
         driver: Driver::Qemu,
@@ -191,7 +193,7 @@ mod tests {
     #[test]
     fn scripts_match_their_snapshots() {
         insta::with_settings!({
-            snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots/fault"),
+            snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots/fault"),
             prepend_module_to_snapshot => false,
             omit_expression => true,
         }, {

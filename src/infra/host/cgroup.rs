@@ -7,11 +7,11 @@ use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::name::{ClusterName, NodeName};
 use rustix::io::Errno;
 
 use super::mounts;
 use super::process::ProcessId;
-use crate::name::{ClusterName, NodeName};
 
 /// How long the kernel may take to release a cgroup whose processes are dead. Measured: under 100 ms.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);

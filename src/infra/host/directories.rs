@@ -7,19 +7,19 @@ use camino::{Utf8Path, Utf8PathBuf};
 use super::user::User;
 
 /// Root's state directory.
-pub(crate) const ROOT_STATE: &str = "/var/lib/regent";
+pub const ROOT_STATE: &str = "/var/lib/regent";
 
 const ROOT_STORE: &str = "/var/lib/regent/store";
 
 impl User {
     /// The user's default state directory. A user without a home directory gets root's.
-    pub(crate) fn state(self) -> Utf8PathBuf {
+    pub fn state(self) -> Utf8PathBuf {
         let base = self.base("XDG_STATE_HOME", ".local/state");
         base.map_or_else(|| ROOT_STATE.into(), |base| base.join("regent"))
     }
 
     /// The user's default store.
-    pub(crate) fn store(self) -> Utf8PathBuf {
+    pub fn store(self) -> Utf8PathBuf {
         let base = self.base("XDG_DATA_HOME", ".local/share");
         base.map_or_else(|| ROOT_STORE.into(), |base| base.join("regent/store"))
     }
@@ -35,7 +35,7 @@ impl User {
 /// Resolves the symbolic links in the path of a directory that need not exist yet.
 ///
 /// A lab's processes, mounts and registration are found by this path, so it must be unique.
-pub(crate) fn canonical(path: &Utf8Path) -> Utf8PathBuf {
+pub fn canonical(path: &Utf8Path) -> Utf8PathBuf {
     let known = path.ancestors().find_map(|above| {
         let rest = path.strip_prefix(above).ok()?;
         // Collecting the components drops the slash that joining an empty path adds.

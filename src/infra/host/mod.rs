@@ -2,9 +2,9 @@
 
 pub(crate) mod cgroup;
 pub(crate) mod cpu_weight;
-pub(crate) mod directories;
+pub mod directories;
 pub(crate) mod links;
 pub(crate) mod mounts;
-pub(crate) mod network;
+pub mod network;
 pub(crate) mod process;
-pub(crate) mod user;
+pub mod user;

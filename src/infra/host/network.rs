@@ -33,7 +33,7 @@ pub(crate) fn leave() -> io::Result<()> {
 
 /// Runs `work`, such as a spawn, in the network namespace in which this process started, and then moves the thread
 /// back.
-pub(crate) fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     if ORIGINAL.get().is_none() {
         return work();
     }

@@ -15,11 +15,11 @@ use super::process::ProcessId;
 /// A user of this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct User(pub(crate) u32);
+pub struct User(pub u32);
 
 impl User {
     /// The user who ran `sudo`, or else this process's user.
-    pub(crate) fn caller() -> Self {
+    pub fn caller() -> Self {
         let own = geteuid();
         let sudo = env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
         // To setresuid(2), the highest value means "keep the current user".
@@ -28,11 +28,12 @@ impl User {
     }
 
     /// This process's user.
-    pub(crate) fn current() -> Self {
+    pub fn current() -> Self {
         Self(geteuid().as_raw())
     }
 
-    pub(crate) fn is_root(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_root(self) -> bool {
         self.0 == 0
     }
 
@@ -41,7 +42,7 @@ impl User {
     }
 
     /// The caller's value of an environment variable. `sudo` removes most variables, but its own process has them.
-    pub(crate) fn variable(self, name: &str) -> Option<OsString> {
+    pub fn variable(self, name: &str) -> Option<OsString> {
         let before_sudo = || {
             let is_sudo = |process: &ProcessId| {
                 let program = process.arguments().into_iter().next().unwrap_or_default();

@@ -12,7 +12,7 @@ const UMASK: Mode = Mode::from_raw_mode(0o022);
 static CALLER: OnceLock<Mode> = OnceLock::new();
 
 /// The environment variables that configure a proxy. Proxies apply to downloads, never to a lab.
-pub(crate) const PROXIES: [&str; 8] = [
+pub const PROXIES: [&str; 8] = [
     "HTTP_PROXY",
     "HTTPS_PROXY",
     "ALL_PROXY",
@@ -30,14 +30,14 @@ pub fn set_umask() {
 }
 
 /// Restores the caller's umask, before this process is replaced by a program of the user's.
-pub(crate) fn restore_umask() {
+pub fn restore_umask() {
     if let Some(callers) = CALLER.get() {
         umask(*callers);
     }
 }
 
 /// A shell line that restores the caller's umask in a child process. Empty if the umask was never changed.
-pub(crate) fn callers_umask() -> String {
+pub fn callers_umask() -> String {
     let line = |callers: &Mode| format!("umask {:03o}\n", callers.as_raw_mode());
     CALLER.get().map_or_else(String::new, line)
 }

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Machine;
+use regent_model::program;
 use serde::Serialize;
 
 use super::facts;
 use super::guest::{Guests, guests};
-use crate::config::Machine;
-use crate::infra::lab::egress::STACK;
-use crate::infra::lab::holder::libvirt_drivers;
-use crate::program;
+use crate::lab::egress::STACK;
+use crate::lab::holder::libvirt_drivers;
 
 /// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -100,7 +100,7 @@ pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
 }
 
 /// Like [`examine`], for a host that gets its node image from a bundle or a binary cache and builds nothing.
-pub(crate) fn examine_prebuilt(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
+pub fn examine_prebuilt(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
     let mut findings = examine_with(state, store, (DISK_PREBUILT, "a lab with its node image"));
     for finding in &mut findings {
         let is_for_builds = matches!(&*finding.subject, "go" | "mmdebstrap");
@@ -112,7 +112,7 @@ pub(crate) fn examine_prebuilt(state: &Utf8Path, store: &Utf8Path) -> Vec<Findin
 }
 
 /// Checks what an ordinary user needs to manage host nodes and adopted nodes.
-pub(crate) fn examine_for_servers(store: &Utf8Path) -> Vec<Finding> {
+pub fn examine_for_servers(store: &Utf8Path) -> Vec<Finding> {
     let programs = [
         ("ssh", "openssh-client", true),
         ("setpriv", "util-linux", true),
@@ -157,7 +157,7 @@ pub fn for_machines() -> Vec<Finding> {
 }
 
 /// Checks what `network.egress` needs. Unless it is `needed`, a lack is only a warning.
-pub(crate) fn for_egress(needed: bool) -> Finding {
+pub fn for_egress(needed: bool) -> Finding {
     const TUN: &str = "/dev/net/tun";
     let lack = |what: String, mend: String| {
         let what = format!("{what}; `network.egress` needs it");
@@ -179,25 +179,29 @@ pub(crate) fn for_egress(needed: bool) -> Finding {
     finding(STACK, state)
 }
 
-pub(crate) fn finding(subject: impl Into<String>, state: State) -> Finding {
+#[doc(hidden)]
+pub fn finding(subject: impl Into<String>, state: State) -> Finding {
     Finding {
         subject: subject.into(),
         state,
     }
 }
 
-pub(crate) fn fine(what: impl Into<String>) -> State {
+#[doc(hidden)]
+pub fn fine(what: impl Into<String>) -> State {
     State::Fine { what: what.into() }
 }
 
-pub(crate) fn missing(what: impl Into<String>, mend: impl Into<String>) -> State {
+#[doc(hidden)]
+pub fn missing(what: impl Into<String>, mend: impl Into<String>) -> State {
     State::Missing {
         what: what.into(),
         mend: mend.into(),
     }
 }
 
-pub(crate) fn doubtful(what: impl Into<String>, mend: impl Into<String>) -> State {
+#[doc(hidden)]
+pub fn doubtful(what: impl Into<String>, mend: impl Into<String>) -> State {
     State::Doubtful {
         what: what.into(),
         mend: mend.into(),

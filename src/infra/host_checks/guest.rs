@@ -12,14 +12,14 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Driver, DriverDecision};
+use regent_model::file::{self, ReadError};
+use regent_model::plan::render::libvirt::Accelerator;
+use regent_model::program;
 use serde::{Deserialize, Serialize};
 
 use super::examine::libvirt_driver;
 use super::facts;
-use crate::config::{Driver, DriverDecision};
-use crate::file::{self, ReadError};
-use crate::plan::render::libvirt::Accelerator;
-use crate::program;
 
 /// The file in the state directory that caches the last KVM test. If it is missing, the test runs again.
 pub const TRIAL: &str = "guest-trial.json";

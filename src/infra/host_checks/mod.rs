@@ -6,9 +6,9 @@ mod facts;
 mod guest;
 
 pub use environment::set_umask;
-pub(crate) use environment::{PROXIES, callers_umask, restore_umask};
+pub use environment::{PROXIES, callers_umask, restore_umask};
 pub use examine::{Finding, State, examine, for_labs, for_machines, overlay};
-pub(crate) use examine::{
+pub use examine::{
     doubtful, examine_for_servers, examine_prebuilt, finding, fine, for_egress, missing,
 };
 pub(crate) use guest::BOOT_MARKER;

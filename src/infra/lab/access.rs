@@ -5,7 +5,7 @@ mod context;
 mod document;
 mod error;
 mod kubeconfig_file;
-pub(crate) mod port;
+pub mod port;
 mod routes;
 mod state;
 mod status;
@@ -17,20 +17,21 @@ pub(super) use self::context::{carry_over, removing_context};
 pub use self::error::AccessError;
 use self::state::State;
 pub use self::status::{AccessStatus, ContextStatus, PortStatus};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
+
 use super::services::relay::Relay;
 use super::services::{Service, Services};
 use super::{Lab, LabError, LabPaths};
-use crate::event::Events;
-use crate::infra::host::network;
-use crate::plan::Plan;
+use crate::host::network;
 
-pub(crate) use self::context::refresh_context;
+pub use self::context::refresh_context;
 
 /// The prefix of the services that listen on the host. `PORT-ADDRESS` follows.
 const PREFIX: &str = "port-";
 
 /// Refuses a plan whose ports are in use, or whose context cannot be written. Changes nothing, and needs no lab.
-pub(crate) fn check(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<(), LabError> {
+pub fn check(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<(), LabError> {
     if plan.access.is_empty() {
         return Ok(());
     }
@@ -58,7 +59,7 @@ pub(crate) fn check(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<()
 }
 
 /// Brings the relays and the existing contexts to the plan. Returns whether anything changed.
-pub(crate) fn ensure(lab: &Lab, plan: &Plan, events: &Events) -> Result<bool, LabError> {
+pub fn ensure(lab: &Lab, plan: &Plan, events: &Events) -> Result<bool, LabError> {
     let Some(services) = lab.services() else {
         return Ok(false);
     };
@@ -89,7 +90,7 @@ pub(crate) fn ensure(lab: &Lab, plan: &Plan, events: &Events) -> Result<bool, La
 }
 
 /// Ends an `up`: adds the context to the caller's kubeconfig. Returns whether that file changed, and the lab's status.
-pub(crate) fn finish(paths: &LabPaths, plan: &Plan) -> Result<(bool, AccessStatus), LabError> {
+pub fn finish(paths: &LabPaths, plan: &Plan) -> Result<(bool, AccessStatus), LabError> {
     if plan.access.is_empty() {
         return Ok(Default::default());
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::LabError;
 use super::holder::{Holder, LAB, LEAVE_SESSION, PATH, START, missing};
-use crate::infra::provider::{self, ProviderError};
+use crate::provider::{self, ProviderError};
 
 /// The daemons, in the order of their start, and their sockets.
 const DAEMONS: [(&str, &str); 2] = [("virtlogd", "virtlogd-sock"), ("libvirtd", "libvirt-sock")];

@@ -1,5 +1,9 @@
 //! Removes a lab, whatever state it is in.
 
+use regent_model::event::{Events, chain};
+use regent_model::file;
+use regent_model::name::{LabId, NodeName};
+
 use super::host::Host;
 use super::instance::private_directory;
 use super::lock::Lock;
@@ -7,13 +11,10 @@ use super::own::{refuse_copy, refuse_foreign};
 use super::place::log_in;
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths, holder};
-use crate::event::{Events, chain};
-use crate::file;
-use crate::infra::host::process::ProcessId;
-use crate::infra::host::user::User;
-use crate::infra::host::{cgroup, mounts};
-use crate::infra::provider;
-use crate::name::{LabId, NodeName};
+use crate::host::process::ProcessId;
+use crate::host::user::User;
+use crate::host::{cgroup, mounts};
+use crate::provider;
 
 /// Removes everything of the lab except its lock, which the caller holds. Each part is found by name or mark, so the
 /// lab's history does not matter. The directory and then the registration go last, so that an interrupted `down` can be
@@ -185,12 +186,13 @@ pub(super) fn known(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::Connect;
+
     use super::*;
-    use crate::config::Connect;
-    use crate::infra::lab::Lab;
-    use crate::infra::lab::host::tests::{host, identity, lab};
-    use crate::infra::lab::instance::lock;
-    use crate::infra::lab::own::record_location;
+    use crate::lab::Lab;
+    use crate::lab::host::tests::{host, identity, lab};
+    use crate::lab::instance::lock;
+    use crate::lab::own::record_location;
     use camino::Utf8Path;
 
     /// The lab's nodes keep running elsewhere, and the registration says where.

@@ -5,18 +5,19 @@
 //! of their files changes.
 
 mod host_proxy;
-pub(crate) mod proxy;
+pub mod proxy;
 
 use std::fs;
 use std::process::Stdio;
 
+use regent_model::plan::Plan;
+use regent_model::program;
+
 use super::holder::{Holder, PATH, missing};
 use super::services::{Program, Ready, Service, Services};
 use super::{Lab, LabError};
-use crate::plan::Plan;
-use crate::program;
 
-pub(crate) use host_proxy::HostProxy;
+pub use host_proxy::HostProxy;
 
 /// The program of the user-mode stack, and its Debian package.
 pub(crate) const STACK: &str = "slirp4netns";
@@ -36,7 +37,8 @@ const CLOSE: &str = include_str!("../scripts/close-egress.sh");
 impl Lab {
     /// Opens or closes the lab's way out, as the plan says. The lab's bridge must exist. Returns whether a service was
     /// started or stopped.
-    pub(crate) fn ensure_egress(&self, plan: &Plan) -> Result<bool, LabError> {
+    #[doc(hidden)]
+    pub fn ensure_egress(&self, plan: &Plan) -> Result<bool, LabError> {
         let (Some(services), Some(holder)) = (self.services(), self.place().holder) else {
             return Ok(false);
         };

@@ -3,12 +3,12 @@
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::ReadError;
+use regent_model::name::{ClusterName, NodeName, SnapshotName};
 
 use super::RemoteError;
-use crate::file::ReadError;
-use crate::infra::node::NodeError;
-use crate::infra::provider::ProviderError;
-use crate::name::{ClusterName, NodeName, SnapshotName};
+use crate::node::NodeError;
+use crate::provider::ProviderError;
 
 /// Why a lab could not be entered, found or taken down.
 #[derive(Debug, thiserror::Error)]

@@ -16,10 +16,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
 pub(super) use self::end::end;
+use regent_model::config::Driver;
+
 use super::{LabError, LabPaths};
-use crate::config::Driver;
-use crate::infra::host::cgroup;
-use crate::infra::host::process::{self, ProcessId};
+use crate::host::cgroup;
+use crate::host::process::{self, ProcessId};
 
 /// The lab's directory, as libvirt and everything else in the lab's mount namespace sees it.
 pub(crate) const LAB: &str = "/run/lab";
@@ -306,8 +307,9 @@ pub(super) fn missing(
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::skipped;
+
     use super::*;
-    use crate::skipped;
     use std::os::unix::process::CommandExt as _;
 
     #[test]

@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::{SignedDuration, Timestamp};
+use regent_model::config::Connect;
+use regent_model::event::Events;
+use regent_model::file::{ReadError, read_json, write_json};
+use regent_model::name::{ClusterName, LabId};
 use serde::{Deserialize, Serialize};
 
 use super::lock::{Lock, LockError};
 use super::own::is_another;
 use super::record::Connection;
 use super::{LabError, LabPaths, holder};
-use crate::config::Connect;
-use crate::event::Events;
-use crate::file::{ReadError, read_json, write_json};
-use crate::infra::host::process::ProcessId;
-use crate::infra::host::user::User;
-use crate::name::{ClusterName, LabId};
+use crate::host::process::ProcessId;
+use crate::host::user::User;
 
 /// The setting that nodes exhaust: the default of 128 is used up by four nodes, and kube-proxy then dies
 /// with "too many open files". 8192 is enough for any lab that fits a machine.
@@ -32,7 +32,7 @@ const INOTIFY: (&str, u64) = ("fs/inotify/max_user_instances", 8192);
 const REGISTRY: &str = "/run/regent";
 
 /// The file that exists while root has a lab of this name that has been entered since the last boot.
-pub(crate) fn root_registration(cluster: &ClusterName) -> Utf8PathBuf {
+pub fn root_registration(cluster: &ClusterName) -> Utf8PathBuf {
     format!("{REGISTRY}/labs/{cluster}.json").into()
 }
 
@@ -338,7 +338,7 @@ fn write<T: Serialize>(file: &Utf8Path, value: &T) -> Result<(), LabError> {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::infra::lab) fn host(directory: &Utf8Path) -> Host {
+    pub(in crate::lab) fn host(directory: &Utf8Path) -> Host {
         let host = Host {
             registry: directory.join("regent"),
             sysctl: directory.join("sys"),
@@ -349,16 +349,16 @@ pub(super) mod tests {
         host
     }
 
-    pub(in crate::infra::lab) fn lab(directory: &Utf8Path, state: &str, cluster: &str) -> LabPaths {
+    pub(in crate::lab) fn lab(directory: &Utf8Path, state: &str, cluster: &str) -> LabPaths {
         let paths = LabPaths::new(&directory.join(state), &cluster.parse().unwrap());
         fs::create_dir_all(paths.root()).unwrap();
         paths
     }
 
-    pub(in crate::infra::lab) fn identity() -> (LabId, Connection) {
+    pub(in crate::lab) fn identity() -> (LabId, Connection) {
         let connection = Connection {
             uri: Some("lxc:///system".to_owned()),
-            ..Connection::new(crate::config::Driver::Lxc)
+            ..Connection::new(regent_model::config::Driver::Lxc)
         };
         (LabId::placeholder(), connection)
     }

@@ -13,6 +13,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_clients::kubernetes::forwarded_kubeconfig;
+use regent_model::config::Driver;
+use regent_model::event::Events;
+use regent_model::file::write_whole;
+use regent_model::name::{LabId, NodeName};
+use regent_model::node_time;
 
 use super::holder::{self, Holder};
 use super::host::Host;
@@ -21,13 +27,7 @@ use super::own::refuse_copy;
 use super::place::{LabLocation, log_in};
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths, Secrets, down, remote, snapshot};
-use crate::clients::kubernetes::forwarded_kubeconfig;
-use crate::config::Driver;
-use crate::event::Events;
-use crate::file::write_whole;
-use crate::infra::host::network;
-use crate::name::{LabId, NodeName};
-use crate::node_time;
+use crate::host::network;
 
 pub(super) use enter::check_complete;
 
@@ -171,7 +171,8 @@ impl Lab {
     }
 
     /// The lab's location, for a provider.
-    pub(crate) fn place(&self) -> &LabLocation {
+    #[doc(hidden)]
+    pub fn place(&self) -> &LabLocation {
         &self.place
     }
 
@@ -236,7 +237,8 @@ impl Lab {
 
     /// The admin kubeconfig for a [command](Self::command). If the API has a local port, this is a copy for that port,
     /// which is removed with this `Lab`.
-    pub(crate) fn kubeconfig_for_commands(&self) -> Result<Utf8PathBuf, LabError> {
+    #[doc(hidden)]
+    pub fn kubeconfig_for_commands(&self) -> Result<Utf8PathBuf, LabError> {
         let own = self.paths().kubeconfig();
         let copy = self.place.route.forwarded().and_then(|directory| {
             let text = forwarded_kubeconfig(&fs::read_to_string(&own).ok()?)?;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_model::file::Locked;
 
-use crate::file::Locked;
-use crate::infra::host::process::ProcessId;
+use crate::host::process::ProcessId;
 
 /// An exclusive lock, released on drop or when its process exits.
 #[derive(Debug)]

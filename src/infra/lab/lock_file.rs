@@ -1,13 +1,14 @@
 //! Identifies the lock file that images in a store are built from.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_store::image::{LockError, Selector};
 
 use super::LockFile;
-use crate::store::image::{LockError, Selector};
 
 impl LockFile {
     /// The lock file that applies to a store, which may hold resolved versions in place of the built-in ones.
-    pub(crate) fn of_store(store: &Utf8Path) -> Result<Self, LockError> {
+    #[doc(hidden)]
+    pub fn of_store(store: &Utf8Path) -> Result<Self, LockError> {
         let selected = Selector::new(store).select()?;
         let absolute = |path: Utf8PathBuf| camino::absolute_utf8(&path).unwrap_or(path);
         Ok(Self {

@@ -1,11 +1,11 @@
 //! A lab is one cluster's presence on this host: its state directory, its secrets and, in private mode, its namespaces
 //! and libvirt daemon.
 
-pub(crate) mod access;
+pub mod access;
 mod adopted;
 mod daemons;
 mod down;
-pub(crate) mod egress;
+pub mod egress;
 mod error;
 pub(crate) mod holder;
 mod host;
@@ -20,17 +20,16 @@ mod remote;
 pub mod residue;
 mod secrets;
 mod servers;
-pub(crate) mod services;
+pub mod services;
 mod settings;
 mod snapshot;
 
-#[cfg(test)]
-pub(crate) mod tests;
+pub mod fixture;
 
 pub use access::{AccessError, AccessStatus, ContextStatus, PortStatus};
 pub use error::LabError;
-pub(crate) use host::root_registration;
-pub(crate) use instance::stop::{Presence, all};
+pub use host::root_registration;
+pub use instance::stop::{Presence, all};
 pub use instance::{Lab, Lent};
 pub use paths::LabPaths;
 pub(crate) use place::LabLocation;
@@ -40,5 +39,5 @@ pub use remote::RemoteError;
 pub(crate) use remote::test_server;
 pub(crate) use remote::{Login, RemoteHost, Session, Shell, Ssh, SshOptions, heard, jump_host};
 pub use secrets::{NodeKeys, Secrets};
-pub(crate) use servers::Conversion;
+pub use servers::Conversion;
 pub use snapshot::Snapshot;

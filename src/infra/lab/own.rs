@@ -5,12 +5,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::{read_json, write_json};
+use regent_model::name::LabId;
 
 use super::host::Host;
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths};
-use crate::file::{read_json, write_json};
-use crate::name::LabId;
 
 /// Records the lab's state directory, so that a copy can be recognized.
 pub(super) fn record_location(paths: &LabPaths) -> Result<(), LabError> {

@@ -2,9 +2,8 @@
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
-
-use crate::file::PARTIAL;
-use crate::name::{ClusterName, NodeName};
+use regent_model::file::PARTIAL;
+use regent_model::name::{ClusterName, NodeName};
 
 /// Prefixes of the other entries in a lab's directory: the files of `regent ssh`, SSH sockets, kubectl's lock, partial
 /// files, and `lost+found` of a mounted disk.
@@ -134,12 +133,14 @@ impl LabPaths {
     }
 
     /// The archives from `regent load`, and the image cache's settings and records.
-    pub(crate) fn images(&self) -> Utf8PathBuf {
+    #[doc(hidden)]
+    pub fn images(&self) -> Utf8PathBuf {
         self.root.join("images")
     }
 
     /// The operations that an adopted cluster ruled out when it was last inspected (JSON).
-    pub(crate) fn limits(&self) -> Utf8PathBuf {
+    #[doc(hidden)]
+    pub fn limits(&self) -> Utf8PathBuf {
         self.root.join("limits.json")
     }
 

@@ -6,20 +6,20 @@ use std::process::Command;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Install, MachineAddress, RemoteUri};
+use regent_model::event::Events;
+use regent_model::name::{LabId, NodeName};
+use regent_model::plan::NodeKind;
 
 use super::holder::{HOST, Holder, LAB};
 use super::record::{Connection, Record};
 use super::remote::{JumpHost, RemoteHost, Route, jump_host};
 use super::{LabError, LabPaths};
-use crate::config::{Install, MachineAddress, RemoteUri};
-use crate::event::Events;
-use crate::infra::host::mounts;
-use crate::name::{LabId, NodeName};
-use crate::plan::NodeKind;
+use crate::host::mounts;
 
 /// The part of a lab that a provider needs: where its nodes run and how to reach them. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct LabLocation {
+pub struct LabLocation {
     pub(crate) paths: LabPaths,
     /// The lab's unique identifier.
     pub(crate) id: LabId,
@@ -39,7 +39,7 @@ pub(crate) struct LabLocation {
 
 impl LabLocation {
     /// Returns a node's kind.
-    pub(crate) fn kind(&self, node: &NodeName) -> NodeKind {
+    pub fn kind(&self, node: &NodeName) -> NodeKind {
         NodeKind::of(
             self.machines.contains_key(node),
             self.adopted.contains(node),

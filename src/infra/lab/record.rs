@@ -5,18 +5,18 @@ use std::net::SocketAddrV4;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_clients::kubernetes::LabelsAndTaints;
+use regent_model::config::{Driver, MachineAddress};
+use regent_model::file;
+use regent_model::file::format::{Format, VersionField, unchanged};
+use regent_model::name::{ClusterName, LabId, NodeName};
+use regent_model::plan::{ComponentSettings, NodePlan, Plan};
+use regent_store::image::{Lock, LockError, NodeImage};
 use serde::{Deserialize, Serialize};
 
 use super::instance::check_complete;
 use super::{LabError, LabPaths, Secrets, lock};
-use crate::clients::kubernetes::LabelsAndTaints;
-use crate::config::{Driver, MachineAddress};
-use crate::file;
-use crate::file::format::{Format, VersionField, unchanged};
-use crate::infra::host::process::ProcessId;
-use crate::name::{ClusterName, LabId, NodeName};
-use crate::plan::{ComponentSettings, NodePlan, Plan};
-use crate::store::image::{Lock, LockError, NodeImage};
+use crate::host::process::ProcessId;
 
 /// The format of `lab.json`. It embeds the [`Plan`], so renaming or removing a field there needs a migration here.
 const FORMAT: Format = Format {
@@ -64,10 +64,12 @@ pub struct Record {
     pub to_bear: BTreeMap<NodeName, LabelsAndTaints>,
     /// The unfinished conversion of a container node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) converting: Option<super::Conversion>,
+    #[doc(hidden)]
+    pub converting: Option<super::Conversion>,
     /// The nodes whose settings are changing in place, each with every setting that it may have now, oldest first.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) reconfiguring: BTreeMap<NodeName, Vec<ComponentSettings>>,
+    #[doc(hidden)]
+    pub reconfiguring: BTreeMap<NodeName, Vec<ComponentSettings>>,
 }
 
 /// How a lab's nodes are reached.
@@ -264,7 +266,8 @@ impl Record {
     }
 
     /// The last applied plan, unless an operation has begun to apply another.
-    pub(crate) fn settled(&self) -> Option<&Plan> {
+    #[doc(hidden)]
+    pub fn settled(&self) -> Option<&Plan> {
         let is_target = |plan: &&Plan| self.target().is_none_or(|target| target == *plan);
         self.plan.as_ref().filter(is_target)
     }

@@ -7,7 +7,7 @@ use std::io;
 use camino::{Utf8Path, Utf8PathBuf};
 
 use super::host::Host;
-use crate::infra::host::{cgroup, mounts, process};
+use crate::host::{cgroup, mounts, process};
 
 /// Host-wide settings that nodes, the kubelet or kube-proxy would like to change.
 const SETTINGS: [&str; 9] = [
@@ -120,7 +120,7 @@ fn names(directory: &Utf8Path) -> io::Result<impl Iterator<Item = String>> {
 fn files(top: &Utf8Path, state: &Utf8Path, lines: &mut BTreeSet<String>) -> io::Result<()> {
     let mut next: Vec<Utf8PathBuf> = vec![top.to_owned()];
     while let Some(path) = next.pop() {
-        if ["store", "evidence", crate::infra::host_checks::TRIAL]
+        if ["store", "evidence", crate::host_checks::TRIAL]
             .map(|name| state.join(name))
             .contains(&path)
         {

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::file;
+use regent_model::file::format::{Format, VersionField};
+use regent_model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
 use super::{LabError, LabPaths};
-use crate::file;
-use crate::file::format::{Format, VersionField};
-use crate::infra::node::KeyPair;
-use crate::name::NodeName;
+use crate::node::KeyPair;
 
 /// The format of `secrets.json`. Version 1 has no version field; later versions must write one.
 const FORMAT: Format = Format {
@@ -74,7 +74,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::infra::lab::tests::scratch;
+    use crate::lab::fixture::scratch;
 
     #[test]
     fn case_secrets_damaged_ones_are_an_error_and_stay_as_they_are() {

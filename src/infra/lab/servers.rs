@@ -2,26 +2,28 @@
 
 use std::net::Ipv4Addr;
 
+use regent_model::name::NodeName;
+use regent_model::plan::derive::{KnownServer, ServerState};
+use regent_model::plan::{NodeKind, NodeRole};
 use serde::{Deserialize, Serialize};
 
 use super::Record;
-use crate::name::NodeName;
-use crate::plan::derive::{KnownServer, ServerState};
-use crate::plan::{NodeKind, NodeRole};
 
 /// A container node that is being replaced by a host node on the same server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Conversion {
+#[doc(hidden)]
+pub struct Conversion {
     /// The container node. The host node gets its number, and its Node's labels and taints.
-    pub(crate) from: NodeName,
-    pub(crate) address: Ipv4Addr,
+    pub from: NodeName,
+    pub address: Ipv4Addr,
 }
 
 impl Record {
     /// Returns every server that has or had a node: those of the running plan, of an unfinished `up`, and of earlier
     /// unfinished ones, which have left only a name.
-    pub(crate) fn servers(&self) -> Vec<KnownServer> {
+    #[doc(hidden)]
+    pub fn servers(&self) -> Vec<KnownServer> {
         let planned = self.nodes().map(|node| KnownServer {
             address: node.address,
             name: node.name.clone(),

@@ -3,7 +3,7 @@
 //! A service is a child of the lab's holder, so it ends with the lab. It keeps the host's network and mount namespaces.
 //! Its files are `services/NAME.{pid,ready,conf,log}` in the lab's directory.
 
-pub(crate) mod relay;
+pub mod relay;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,6 +12,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file;
+use regent_model::program;
+use regent_model::sha256::Sha256;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::de::DeserializeOwned;
@@ -19,14 +22,11 @@ use serde::de::DeserializeOwned;
 use super::holder::{LEAVE_SESSION, PATH, missing};
 use super::instance::private_directory;
 use super::{Lab, LabError};
-use crate::file;
-use crate::infra::host::network;
-use crate::infra::host::process::{self, ProcessId};
-use crate::program;
-use crate::sha256::Sha256;
+use crate::host::network;
+use crate::host::process::{self, ProcessId};
 
 /// The hidden subcommand that runs one of regent's own services: `regent lab-service KIND CONFIG`.
-pub(crate) const SUBCOMMAND: &str = "lab-service";
+pub const SUBCOMMAND: &str = "lab-service";
 
 /// The line that regent's own services log once they work.
 pub(crate) const READY: &str = "the service is ready";
@@ -40,20 +40,22 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const QUOTED_LINES: usize = 5;
 
 /// A service, as it should run. It has no `Debug`, because its environment and configuration may hold secrets.
-pub(crate) struct Service {
+#[doc(hidden)]
+pub struct Service {
     /// The stem of its file names, unique in the lab.
-    pub(crate) name: String,
-    pub(crate) program: Program,
+    pub name: String,
+    pub program: Program,
     /// Its whole environment besides `PATH`.
-    pub(crate) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
     /// The text of its file `NAME.conf`.
-    pub(crate) config: Option<String>,
-    pub(crate) ready: Ready,
+    pub config: Option<String>,
+    pub ready: Ready,
 }
 
 /// The program of a service. It must stay in the foreground.
 #[derive(Debug)]
-pub(crate) enum Program {
+#[doc(hidden)]
+pub enum Program {
     /// `regent lab-service KIND NAME.conf`.
     Regent(&'static str),
     /// Another program.
@@ -64,7 +66,7 @@ pub(crate) enum Program {
 }
 
 /// The condition under which a started service works.
-pub(crate) enum Ready {
+pub enum Ready {
     /// Its output contains this text.
     Logs(String),
 }
@@ -78,14 +80,15 @@ impl Ready {
 
 /// The services of a running private lab. Only the process that holds the lab's lock may start or stop them.
 #[derive(Debug, Clone)]
-pub(crate) struct Services {
+pub struct Services {
     directory: Utf8PathBuf,
     holder: ProcessId,
 }
 
 impl Lab {
     /// The lab's services, or `None` unless the lab is private.
-    pub(crate) fn services(&self) -> Option<Services> {
+    #[doc(hidden)]
+    pub fn services(&self) -> Option<Services> {
         Some(Services {
             directory: self.paths().services(),
             holder: self.place().holder?.0,
@@ -95,12 +98,12 @@ impl Lab {
 
 impl Services {
     /// The path of the lab's network namespace.
-    pub(crate) fn network(&self) -> Utf8PathBuf {
+    pub fn network(&self) -> Utf8PathBuf {
         format!("/proc/{}/ns/net", self.holder.pid).into()
     }
 
     /// The path of one of a service's files.
-    pub(crate) fn file(&self, name: &str, extension: &str) -> Utf8PathBuf {
+    pub fn file(&self, name: &str, extension: &str) -> Utf8PathBuf {
         self.directory.join(format!("{name}.{extension}"))
     }
 
@@ -127,7 +130,7 @@ impl Services {
 
     /// Starts a service unless it already runs as described, and waits until it is ready. Returns whether it was
     /// started. A service that does not become ready is killed, and its log is kept.
-    pub(crate) fn ensure(&self, service: &Service) -> Result<bool, LabError> {
+    pub fn ensure(&self, service: &Service) -> Result<bool, LabError> {
         if self.is_current(service) {
             return Ok(false);
         }
@@ -144,7 +147,7 @@ impl Services {
     }
 
     /// Kills a service and removes its files. Returns whether there was one.
-    pub(crate) fn stop(&self, name: &str) -> Result<bool, LabError> {
+    pub fn stop(&self, name: &str) -> Result<bool, LabError> {
         self.kill(name)?;
         let mut existed = false;
         // The log goes last, because `names` lists it.
@@ -291,7 +294,7 @@ pub(crate) fn read_config<T: DeserializeOwned>(path: &Utf8Path) -> io::Result<T>
 }
 
 /// Writes a line to the log of the service that this process is. A full disk must not end the service.
-pub(crate) fn log(line: impl std::fmt::Display) {
+pub fn log(line: impl std::fmt::Display) {
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 

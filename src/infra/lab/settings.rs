@@ -1,12 +1,14 @@
 //! What the record says about nodes whose settings are changing in place.
 
+use regent_model::name::NodeName;
+use regent_model::plan::ComponentSettings;
+
 use super::{Lab, LabError};
-use crate::name::NodeName;
-use crate::plan::ComponentSettings;
 
 impl Lab {
     /// Records that a node has these settings, or is about to get them.
-    pub(crate) fn may_have_settings(
+    #[doc(hidden)]
+    pub fn may_have_settings(
         &self,
         node: &NodeName,
         settings: &ComponentSettings,
@@ -20,12 +22,14 @@ impl Lab {
     }
 
     /// The settings that a node may have, oldest first. Empty if it has those of the recorded plan.
-    pub(crate) fn possible_settings(&self, node: &NodeName) -> Vec<ComponentSettings> {
+    #[doc(hidden)]
+    pub fn possible_settings(&self, node: &NodeName) -> Vec<ComponentSettings> {
         self.record().reconfiguring.remove(node).unwrap_or_default()
     }
 
     /// Records that a node has the settings of the recorded plan.
-    pub(crate) fn has_planned_settings(&self, node: &NodeName) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn has_planned_settings(&self, node: &NodeName) -> Result<(), LabError> {
         self.change(|record| drop(record.reconfiguring.remove(node)))
     }
 }

@@ -7,17 +7,17 @@ use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_model::config::KubernetesVersion;
+use regent_model::event::Events;
+use regent_model::file::{self, ReadError};
+use regent_model::name::SnapshotName;
 use serde::Serialize;
 
 use super::host::Host;
 use super::instance::{lock, private_directory, unlock};
 use super::record::Record;
 use super::{Lab, LabError, LabPaths, down};
-use crate::config::KubernetesVersion;
-use crate::event::Events;
-use crate::file::{self, ReadError};
-use crate::infra::host::mounts;
-use crate::name::SnapshotName;
+use crate::host::mounts;
 
 /// Copies a lab directory. The store's files and the saved memory ([`LabPaths::memory`]) stay hard links.
 const COPY: &str = include_str!("../scripts/copy-lab.sh");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use regent_model::node_time;
 use russh::client::Msg;
 use russh::{ChannelMsg, ChannelReadHalf, ChannelWriteHalf, Sig};
 use tokio::io::AsyncReadExt as _;
@@ -11,7 +12,6 @@ use super::error::{CommandError, CommandFailure, NodeError, tail};
 use super::log::{self, CommandLog};
 use super::script::{Capture, Frame, for_login_shell};
 use super::session::Node;
-use crate::node_time;
 
 /// Enough for any command that does not wait for something else.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
@@ -28,11 +28,11 @@ macro_rules! kube_env {
 
 /// Points kubeadm and kubectl at the node's own cluster. Without it they read root's `~/.kube/config`, which may name another cluster,
 /// and kubectl takes default flags from `~/.kube/kuberc`. Every command gets these variables; a systemd unit must export them itself.
-pub(crate) const KUBE_ENV: &str = kube_env!();
+pub const KUBE_ENV: &str = kube_env!();
 
 /// Runs a program with [`KUBE_ENV`], and without the variables that a machine's owner sets for every login (`/etc/environment`,
 /// `.bashrc`). With a proxy, `curl` and `kubectl` would not reach the node itself, and `etcdctl` refuses a flag whose variable is set.
-pub(crate) const CLEAN_ENV: &str = concat!(r#"env -i PATH="$PATH" HOME="$HOME" "#, kube_env!());
+pub const CLEAN_ENV: &str = concat!(r#"env -i PATH="$PATH" HOME="$HOME" "#, kube_env!());
 
 /// A command's exit status and output.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -368,7 +368,7 @@ fn headline(text: &str) -> String {
 }
 
 /// A command line of these words for a POSIX shell.
-pub(crate) fn quoted<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> String {
+pub fn quoted<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> String {
     let words = words.into_iter().map(|word| quote(word.as_ref()));
     words.collect::<Vec<_>>().join(" ")
 }

@@ -5,8 +5,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
-
-use crate::name::NodeName;
+use regent_model::name::NodeName;
 
 /// Why an operation on a node failed. Every variant but [`NodeError::Key`] names the node.
 #[derive(Debug, thiserror::Error)]

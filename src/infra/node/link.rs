@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
+use regent_model::node_time;
 use russh::cipher;
 use russh::client::{self, Handle};
 use russh::keys::key::PrivateKeyWithHashAlg;
@@ -13,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::Transport;
-use crate::node_time;
 
 /// A silent link is dead after three unanswered keepalives: 20 s after the last packet, well above a stall of a
 /// busy machine and well below the deadlines of long commands.

@@ -79,7 +79,7 @@ pub(crate) mod tests {
     use tracing::subscriber::NoSubscriber;
 
     use super::*;
-    use crate::infra::node::ScriptFile;
+    use crate::node::ScriptFile;
 
     /// Returns the lines that `work` logs on this thread, without their durations.
     pub(crate) async fn logged(work: impl Future<Output = ()>) -> Vec<String> {

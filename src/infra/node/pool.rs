@@ -3,22 +3,23 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use regent_model::fan_out::NODES_AT_ONCE;
+
 use super::Node;
 use super::link::Link;
-use crate::fan_out::NODES_AT_ONCE;
 
 /// A node's connection, if it is open.
 pub(super) type Slot = tokio::sync::Mutex<Option<Arc<Link>>>;
 
 /// The number of workers that never lose their connection to another.
-pub(crate) const ALWAYS_CONNECTED: usize = 32;
+pub const ALWAYS_CONNECTED: usize = 32;
 
 /// The open connections of the nodes that share [`NODES_AT_ONCE`] of them, oldest first.
 #[derive(Default)]
 pub(super) struct Pool(Mutex<VecDeque<Weak<Slot>>>);
 
 /// Makes all but the first [`ALWAYS_CONNECTED`] of these nodes share a bounded number of connections.
-pub(crate) fn share_connections<'a>(nodes: impl Iterator<Item = &'a Node>) {
+pub fn share_connections<'a>(nodes: impl Iterator<Item = &'a Node>) {
     let pool = Arc::new(Pool::default());
     for node in nodes.skip(ALWAYS_CONNECTED) {
         node.join_pool(&pool);
@@ -52,12 +53,12 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddrV4};
 
     use futures::FutureExt as _;
+    use regent_testing::sshd::{Output, Shell, Sshd, Work};
     use tokio::net::TcpListener;
     use tokio::sync::watch;
 
     use super::*;
-    use crate::infra::node::sshd::{Shell, Sshd, Work};
-    use crate::infra::node::{KeyPair, Output};
+    use crate::node::KeyPair;
 
     #[tokio::test]
     async fn a_command_outlives_its_place_in_the_pool() {
@@ -80,7 +81,13 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port());
         let (count, mut commands) = watch::channel(0);
-        let _sshd = Sshd::serve(listener, &keys, &keys.public, shell, Arc::new(count));
+        let _sshd = Sshd::serve(
+            listener,
+            &keys.private,
+            &keys.public,
+            shell,
+            Arc::new(count),
+        );
         let pool = Arc::new(Pool::default());
         let node = || {
             let node = Node::at(&"w1".parse().unwrap(), address, &keys, &keys).unwrap();

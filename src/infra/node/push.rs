@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_model::sha256::Sha256;
 
 use super::command::quote;
 use super::{Command, Node, NodeError};
-use crate::sha256::Sha256;
 
 /// A file to put on a node. Owner and group root.
 #[derive(Clone, PartialEq, Eq)]

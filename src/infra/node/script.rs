@@ -7,8 +7,9 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::BufRead as _;
 
+use regent_model::event::plain;
+
 use super::Output;
-use crate::event::plain;
 
 /// Runs before every script. A profile may leave the system directories out of `PATH`, or set a umask that would make a node's files
 /// unreadable for its services. regent's tools on a host node come last, so the server's own take precedence,

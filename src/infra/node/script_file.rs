@@ -4,29 +4,30 @@ use super::quoted;
 
 /// A POSIX shell script that is compiled into regent. Declare one with [`script_file!`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ScriptFile {
+#[doc(hidden)]
+pub struct ScriptFile {
     /// Its path as the source names it.
-    pub(crate) path: &'static str,
-    pub(crate) text: &'static str,
+    pub path: &'static str,
+    pub text: &'static str,
 }
 
 /// The [`ScriptFile`] at a path relative to the calling source file.
+#[macro_export]
 macro_rules! script_file {
     ($path:literal) => {
-        $crate::infra::node::ScriptFile {
+        $crate::node::ScriptFile {
             path: $path,
             text: include_str!($path),
         }
     };
 }
-pub(crate) use script_file;
 
 impl ScriptFile {
     /// Shell text that runs the script with these arguments, in a subshell. Several such texts can be joined.
     ///
     /// The arguments are set by a builtin, so they appear in no process list. The first line names the script, and is
     /// all that logs and errors show of it.
-    pub(crate) fn with<S: AsRef<str>>(self, arguments: impl IntoIterator<Item = S>) -> String {
+    pub fn with<S: AsRef<str>>(self, arguments: impl IntoIterator<Item = S>) -> String {
         let name = self.path.rsplit('/').next().unwrap_or(self.path);
         format!(
             ": {name}\n(\nset -- {}\n{}\n)\n",
@@ -36,7 +37,7 @@ impl ScriptFile {
     }
 
     /// The same for a script without arguments.
-    pub(crate) fn plain(self) -> String {
+    pub fn plain(self) -> String {
         self.with([""; 0])
     }
 }

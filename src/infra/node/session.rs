@@ -4,6 +4,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::Layout;
 use russh::Channel;
 use russh::client::Msg;
 use russh::keys::{PrivateKey, PublicKey};
@@ -13,9 +16,6 @@ use tokio::time::{sleep, timeout};
 use super::link::{Connector, Link, LinkError, connect};
 use super::pool::{Pool, Slot};
 use super::{Command, KeyPair, NodeError, Transport, Tunnel};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::Layout;
 
 /// For TCP's handshake: one repeated SYN (after 1 s) and its answer fit, on any network that nodes share.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -58,7 +58,8 @@ impl Node {
     }
 
     /// [`Node::new`] with a port.
-    pub(crate) fn at(
+    #[doc(hidden)]
+    pub fn at(
         name: &NodeName,
         address: SocketAddrV4,
         client: &KeyPair,
@@ -100,7 +101,8 @@ impl Node {
     }
 
     /// Returns this session for a cluster with another layout than kubeadm's default.
-    pub(crate) fn with_layout(self, layout: &Layout) -> Self {
+    #[doc(hidden)]
+    pub fn with_layout(self, layout: &Layout) -> Self {
         Self(self.0, Arc::new(layout.clone()))
     }
 
@@ -111,12 +113,14 @@ impl Node {
 
     /// The node's port and directories. Every command gets them as `REGENT_API_PORT`, `REGENT_PKI` and
     /// `REGENT_ETCD_DATA`; a systemd unit must export [them](Layout::environment) itself.
-    pub(crate) fn layout(&self) -> &Layout {
+    #[doc(hidden)]
+    pub fn layout(&self) -> &Layout {
         &self.1
     }
 
     /// Reads the cluster's CA certificate.
-    pub(crate) async fn read_ca(&self) -> Result<Vec<u8>, NodeError> {
+    #[doc(hidden)]
+    pub async fn read_ca(&self) -> Result<Vec<u8>, NodeError> {
         self.read(&self.layout().ca()).await
     }
 
@@ -180,7 +184,8 @@ impl Node {
     }
 
     /// Opens another SSH connection, for TCP connections that start on the node.
-    pub(crate) async fn tunnel(&self) -> Result<Tunnel, NodeError> {
+    #[doc(hidden)]
+    pub async fn tunnel(&self) -> Result<Tunnel, NodeError> {
         let shared = &*self.0;
         let link = connect(&shared.connector, &shared.client, &shared.host, CONNECT).await;
         link.map(Tunnel::new)

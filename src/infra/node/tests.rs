@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use regent_model::sha256::Sha256;
+use regent_testing::sshd::{Sshd, Work};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::sshd::{Sshd, Work};
 use super::*;
-use crate::sha256::Sha256;
 
 /// The state of connections through the relay.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,7 +53,7 @@ async fn listen() -> (TcpListener, SocketAddrV4) {
     (listener, address)
 }
 
-fn name() -> crate::name::NodeName {
+fn name() -> regent_model::name::NodeName {
     "m1".parse().unwrap()
 }
 
@@ -77,7 +77,7 @@ async fn machine_with(
         shell.args(["-c", line]).env("https_proxy", "his own");
         (!line.contains("vanish")).then_some(Work::Process(Box::new(shell)))
     });
-    let sshd = Sshd::serve(server, shown, authorized, shell, Arc::new(count));
+    let sshd = Sshd::serve(server, &shown.private, authorized, shell, Arc::new(count));
     let (outside, address) = listen().await;
     let (link_state, link_states) = watch::channel(LinkState::Up);
     let connections = Arc::new(AtomicUsize::new(0));

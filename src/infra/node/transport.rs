@@ -11,19 +11,19 @@ use tokio::time::timeout;
 
 use super::quoted;
 use super::script::{Frame, via_sh};
-use crate::infra::host::network;
+use crate::host::network;
 
 /// How long to wait for the error message of an `ssh` that has closed its output.
 const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that carries the connection to a node's SSH server.
-pub(crate) struct Transport {
+pub struct Transport {
     /// The program and its arguments.
     pub(crate) words: Vec<String>,
     /// The connection starts after this frame's start marker.
     pub(crate) frame: Frame,
     /// Sent before the connection starts. May hold keys.
-    pub(crate) preamble: Vec<u8>,
+    pub preamble: Vec<u8>,
     /// True if the node's owner, not regent, has chosen root's shell and profile.
     pub(crate) foreign_shell: bool,
 }
@@ -80,7 +80,7 @@ impl Transport {
     }
 
     /// Returns the same connection as a `ProxyCommand`, before `%` is escaped. `preamble` is a file that holds [`Self::preamble`].
-    pub(crate) fn proxy_command(&self, preamble: Option<&Utf8Path>) -> String {
+    pub fn proxy_command(&self, preamble: Option<&Utf8Path>) -> String {
         let (ssh, start) = (quoted(&self.words), self.frame.start_line());
         let skip = format!(r#"while read -r line; do [ "$line" != '{start}' ] || exec cat; done"#);
         // The marker also comes on standard error, after an empty line. The login's own messages pass.

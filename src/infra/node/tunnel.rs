@@ -5,19 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use regent_model::node_time;
 use russh::client::Msg;
 use russh::{Channel, ChannelOpenFailure, ChannelStream};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::link::Link;
-use crate::node_time;
 
 /// SSH cannot cancel a connect that hangs, so each keeps a socket in sshd for up to two minutes. sshd may have 1024.
 const MAX_PENDING: usize = 256;
 
 /// An SSH connection that forwards TCP connections. Dropping it ends them all, pending ones included.
-pub(crate) struct Tunnel {
+pub struct Tunnel {
     /// Every pending connect holds a reference.
     link: Arc<Link>,
     dropped: CancellationToken,
@@ -25,7 +25,8 @@ pub(crate) struct Tunnel {
 
 /// Why a node did not open a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TunnelError {
+#[doc(hidden)]
+pub enum TunnelError {
     /// The destination's answer. SSH does not tell the two apart.
     #[error("connection refused, or host unreachable")]
     Refused,
@@ -44,7 +45,7 @@ impl Tunnel {
     }
 
     /// Connects from the node to `to`. The caller sets the timeout.
-    pub(crate) async fn connect(&self, to: SocketAddr) -> Result<ChannelStream<Msg>, TunnelError> {
+    pub async fn connect(&self, to: SocketAddr) -> Result<ChannelStream<Msg>, TunnelError> {
         let (link, dropped) = (Arc::clone(&self.link), self.dropped.clone());
         let (sender, receiver) = oneshot::channel();
         // The task outlives a caller that gives up, and closes a connection that opens late.
@@ -66,14 +67,14 @@ impl Tunnel {
     }
 
     /// Whether the node's SSH server answers within `limit`.
-    pub(crate) async fn answers(&self, limit: Duration) -> bool {
+    pub async fn answers(&self, limit: Duration) -> bool {
         let answer = node_time::timeout(limit, self.link.send_ping()).await;
         // A ping also returns when the connection ends.
         matches!(answer, Ok(Ok(()))) && !self.link.is_closed()
     }
 
     /// Whether new connections should use a new tunnel: this one has closed, or has too many connects that hang.
-    pub(crate) fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.link.is_closed() || Arc::strong_count(&self.link) > MAX_PENDING
     }
 }

@@ -2,9 +2,10 @@ use std::fs;
 use std::process::Command;
 
 use camino::Utf8Path;
+use regent_store as store;
+use regent_testing::skipped;
 
 use super::*;
-use crate::{skipped, store};
 
 const ROCKY: &str = "ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\nVERSION_ID=\"9.4\"\n";
 

@@ -7,15 +7,15 @@ use std::time::Instant;
 use camino::Utf8PathBuf;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use regent_model::name::NodeName;
+use regent_model::plan::render::libvirt::Accelerator;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_store::image::{MachineImage, NodeImage};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use super::{Fault, Installation, ProviderError, Strength};
-use crate::infra::node::KeyPair;
-use crate::name::NodeName;
-use crate::plan::render::libvirt::Accelerator;
-use crate::plan::{NodePlan, NodeRole};
-use crate::store::image::{MachineImage, NodeImage};
+use crate::node::KeyPair;
 
 /// The future that a provider's method returns.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, ProviderError>>;
@@ -223,7 +223,8 @@ pub struct DomainChange {
 
 impl DomainChange {
     /// Broadcasts a change of a node.
-    pub(super) fn tell(
+    #[doc(hidden)]
+    pub fn tell(
         listeners: &broadcast::Sender<Self>,
         node: &NodeName,
         change: &'static str,

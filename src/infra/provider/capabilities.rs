@@ -5,46 +5,47 @@
 
 use std::time::Duration;
 
-use crate::config::{Connect, Driver};
-use crate::plan::Plan;
+use regent_model::config::{Connect, Driver};
+use regent_model::plan::Plan;
 
 /// The properties of a provider that callers depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Capabilities {
+#[doc(hidden)]
+pub struct Capabilities {
     /// Nodes are on existing servers that other people use and change, not in a throw-away lab.
-    pub(crate) existing_servers: bool,
+    pub existing_servers: bool,
     /// Nodes can resolve outside names and pull images.
-    pub(crate) outside_network: bool,
+    pub outside_network: bool,
     /// The provider keeps its own copy of what nodes boot, so it can recreate them without the local store.
-    pub(crate) keeps_images: bool,
+    pub keeps_images: bool,
     /// Lifecycle events reach every process, not only the one that caused them.
-    pub(crate) broadcasts_events: bool,
+    pub broadcasts_events: bool,
     /// Nodes have their own kernel, so a power cut loses writes that were not synced.
-    pub(crate) own_kernel: bool,
+    pub own_kernel: bool,
     /// Nodes are containers on this host: they share its clock, and their disks are overlays in the state directory.
-    pub(crate) local_containers: bool,
-    pub(crate) timeouts: Timeouts,
+    pub local_containers: bool,
+    pub timeouts: Timeouts,
 }
 
-/// Deadlines and polling intervals that depend on how fast nodes are. They are in [the nodes' time](crate::node_time).
+/// Deadlines and polling intervals that depend on how fast nodes are. They are in [the nodes' time](regent_model::node_time).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Timeouts {
+pub struct Timeouts {
     /// From the start of a node until it answers on SSH.
-    pub(crate) boot: Duration,
+    pub boot: Duration,
     /// From the start of their nodes until etcd's members answer, including an election.
-    pub(crate) etcd_start: Duration,
+    pub etcd_start: Duration,
     /// From etcd's quorum until the API answers through the load balancer.
-    pub(crate) api_start: Duration,
+    pub api_start: Duration,
     /// From the start of an upgraded kubelet until its Node is Ready.
-    pub(crate) kubelet_upgrade: Duration,
+    pub kubelet_upgrade: Duration,
     /// From the last join until every health check passes.
-    pub(crate) settle: Duration,
+    pub settle: Duration,
     /// The pause between two observations while the cluster settles.
-    pub(crate) settle_interval: Duration,
+    pub settle_interval: Duration,
     /// The pause between two requests of a script that polls on a node. Each request takes CPU time from kubeadm.
-    pub(crate) poll_interval: Duration,
+    pub poll_interval: Duration,
     /// How long such a script waits for one answer of etcd.
-    pub(crate) etcd_request: Duration,
+    pub etcd_request: Duration,
 }
 
 impl Timeouts {
@@ -82,7 +83,7 @@ impl Timeouts {
 
 impl Capabilities {
     /// The capabilities of the provider that runs this plan's nodes.
-    pub(crate) fn of(plan: &Plan) -> Self {
+    pub fn of(plan: &Plan) -> Self {
         let servers = plan.connect == Connect::Machines;
         let (own_kernel, timeouts) = match plan.driver {
             Driver::Lxc => (false, Timeouts::CONTAINER),

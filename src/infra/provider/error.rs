@@ -5,12 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::ReadError;
+use regent_model::name::NodeName;
+use regent_model::xml::XmlError;
 
 use super::{DomainState, Fault};
-use crate::file::ReadError;
-use crate::infra::lab::RemoteError;
-use crate::name::NodeName;
-use crate::xml::XmlError;
+use crate::lab::RemoteError;
 
 /// Why a provider's operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -203,7 +203,7 @@ pub enum ProviderError {
         /// The node.
         node: NodeName,
         /// The cause.
-        source: Box<crate::store::image::ImageError>,
+        source: Box<regent_store::image::ImageError>,
     },
     /// The images could not be copied into the node.
     #[error("{node}: copying the container images")]
@@ -211,7 +211,7 @@ pub enum ProviderError {
         /// The node.
         node: NodeName,
         /// The cause.
-        source: crate::store::FileError,
+        source: regent_store::FileError,
     },
     /// A program of the host failed.
     #[error("{node}: {program}: {said}")]
@@ -240,7 +240,8 @@ pub enum ProviderError {
 
 impl ProviderError {
     /// The error for a fault that cannot be injected into a node.
-    pub(super) fn unsupported(node: &NodeName, fault: Fault, why: &'static str) -> Self {
+    #[doc(hidden)]
+    pub fn unsupported(node: &NodeName, fault: Fault, why: &'static str) -> Self {
         Self::Missing {
             node: node.clone(),
             action: fault.verb(),

@@ -55,13 +55,13 @@ impl Fault {
 }
 
 /// The time after which a fault on an existing server ends by itself, in case regent never reverts it.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30 * 60);
+pub const LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// Overrides [`LIMIT`], in seconds, for tests that wait for it.
 const LIMIT_VARIABLE: &str = "REGENT_FAULT_LIMIT";
 
 /// The effective limit, in systemd's notation.
-pub(crate) fn limit() -> String {
+pub fn limit() -> String {
     let set = std::env::var(LIMIT_VARIABLE).ok();
     let seconds = set
         .and_then(|text| text.parse().ok())

@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::libvirt::CREDENTIALS;
 
 use super::NodeMedia;
-use crate::infra::node::NodeFile;
-use crate::plan::NodePlan;
-use crate::plan::render::libvirt::CREDENTIALS;
+use crate::node::NodeFile;
 
 /// networkd's configuration. A VM gets it as its own credential, because networkd may start before any file is written.
 const NETWORK: &str = "/etc/systemd/network/10-lab.network";
@@ -81,11 +81,12 @@ fn line(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::{ClusterSpec, Driver};
+    use regent_model::plan::derive;
+
     use super::*;
-    use crate::config::{ClusterSpec, Driver};
-    use crate::infra::node::KeyPair;
-    use crate::infra::provider::Boot;
-    use crate::plan::derive;
+    use crate::node::KeyPair;
+    use crate::provider::Boot;
 
     /// A VM's credentials carry everything that a container gets as files.
     #[test]

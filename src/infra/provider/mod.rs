@@ -1,4 +1,4 @@
-//! Providers run nodes: in libvirt, on existing servers, or in memory for tests.
+//! Providers run nodes: in libvirt or on existing servers.
 
 mod api;
 mod capabilities;
@@ -7,18 +7,16 @@ mod fault;
 mod identity;
 mod libvirt;
 mod machines;
-#[cfg(test)]
-pub(crate) mod memory;
 mod open;
 
 pub use api::{Answer, Boot, DomainChange, DomainState, NodeMedia, Provider};
-pub(crate) use capabilities::Capabilities;
+pub use capabilities::Capabilities;
 pub use error::ProviderError;
 pub use fault::{Fault, SLOW_DISK, Strength};
-pub(crate) use fault::{LIMIT, limit};
+pub use fault::{LIMIT, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
 pub use machines::Installation;
-pub(crate) use machines::{HostSettings, OUTAGE_DIR, UNINSTALL, inspection, way_in, way_to_host};
+pub use machines::{HostSettings, OUTAGE_DIR, UNINSTALL, inspection, way_in, way_to_host};
 pub use open::connect;
 pub(crate) use open::sweep;

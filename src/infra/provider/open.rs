@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use regent_model::config::{Connect, Driver};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
+
 use super::machines::{self, Machines};
 use super::{Provider, ProviderError, libvirt};
-use crate::config::{Connect, Driver};
-use crate::event::Events;
-use crate::infra::lab::{Lab, LabLocation};
-use crate::plan::Plan;
+use crate::lab::{Lab, LabLocation};
 
 /// Connects to the provider that runs a lab's nodes.
 ///

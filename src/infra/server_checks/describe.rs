@@ -3,14 +3,14 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use regent_model::config::yaml;
+use regent_model::config::{
+    Architecture, FailureShare, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
+};
+use regent_model::name::NodeName;
 use serde_json::json;
 
 use super::Machine;
-use crate::config::yaml;
-use crate::config::{
-    Architecture, FailureShare, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
-};
-use crate::name::NodeName;
 
 /// Why no `cluster.yaml` can be written for these servers.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ fn node_names(machines: &[Machine]) -> Result<Vec<NodeName>, DescribeError> {
 }
 
 /// Like [`describe`]. An `external` endpoint is an existing load balancer, and the servers may then be anywhere.
-pub(crate) fn describe_with(
+pub fn describe_with(
     machines: &[Machine],
     control_plane: usize,
     endpoint: Ipv4Addr,

@@ -4,10 +4,10 @@
 //! them).
 
 use camino::Utf8Path;
+use regent_model::event::{Events, chain};
+use regent_model::fan_out::on_nodes;
 
 use super::{Seen, run};
-use crate::event::{Events, chain};
-use crate::fan_out::on_nodes;
 
 /// Enables IP forwarding in a file of its own. Other sysctl files are not reloaded, which could undo manual changes.
 pub(super) const FORWARD: &str = "echo net.ipv4.ip_forward=1 >/etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip_forward=1";

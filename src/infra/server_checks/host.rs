@@ -1,13 +1,14 @@
 //! Checks what a server already has of the things that a host node installs, and what would keep that node from working.
 
+use regent_model::config::KubernetesVersion;
+use regent_model::fan_out::on_nodes;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
+
 use super::look::values;
 use super::{LookError, run};
-use crate::config::KubernetesVersion;
-use crate::fan_out::on_nodes;
-use crate::infra::host_checks::{Finding, State, doubtful, finding, missing};
-use crate::infra::os::{DEBIAN, Family};
-use crate::infra::provider::{UNINSTALL, inspection};
-use crate::plan::{NodeKind, NodePlan, Plan};
+use crate::host_checks::{Finding, State, doubtful, finding, missing};
+use crate::os::{DEBIAN, Family};
+use crate::provider::{UNINSTALL, inspection};
 
 /// The kubelet's default eviction thresholds in percent: `nodefs.available` and `imagefs.available`.
 const SPACE: [(&str, &str, u8); 2] = [
@@ -17,7 +18,7 @@ const SPACE: [(&str, &str, u8); 2] = [
 
 /// Returns the major and minor version of the oldest containerd that regent uses with a version of Kubernetes. From
 /// 1.38 the kubelet must learn the cgroup driver from the runtime, which needs containerd 2.
-pub(crate) fn minimum_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
+pub fn minimum_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
     match kubernetes.minor {
         ..38 => (1, 7),
         38.. => (2, 0),
@@ -26,7 +27,7 @@ pub(crate) fn minimum_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
 
 /// Inspects the servers of those nodes that are host nodes. A server that refuses the login has no findings here,
 /// because [`obstacles`](super::obstacles()) reports it.
-pub(crate) async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
+pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
     let script = inspection(plan);
     let hosts = nodes.iter().filter(|node| node.kind() == NodeKind::Host);
     let servers = hosts.filter_map(|node| node.machine.as_ref());
@@ -35,7 +36,10 @@ pub(crate) async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Find
             Ok(said) => Inspected { said: &said, plan }.states(),
             Err(LookError::Refused { .. }) if super::lets_in(server).await.is_err() => Vec::new(),
             Err(error) => vec![missing(
-                format!("cannot inspect the server: {}", crate::event::chain(&error)),
+                format!(
+                    "cannot inspect the server: {}",
+                    regent_model::event::chain(&error)
+                ),
                 "check that it answers, and run the command again",
             )],
         };

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use ipnet::Ipv4Net;
 
 use super::ssh_session::SshSession;
-use crate::infra::node::{ScriptFile, script_file};
+use crate::node::{ScriptFile, script_file};
 
 /// Lists a server's interfaces and addresses.
 pub(super) const LIST: ScriptFile = script_file!("../scripts/list-interfaces.sh");

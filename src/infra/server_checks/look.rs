@@ -7,16 +7,16 @@ use std::time::Duration;
 use camino::Utf8Path;
 use futures::future::{join, join_all};
 use jiff::Timestamp;
+use regent_model::config::Destination;
+use regent_model::config::layout::API_PORT;
+use regent_model::plan::{Layout, NodePlan, NodeRole};
 
 use super::interface::{self, Interface};
 use super::reached::{are_reached, is_reached};
 use super::ssh_session::{SshSession, run};
 use super::{Machine, Peer};
-use crate::config::Destination;
-use crate::config::layout::API_PORT;
-use crate::infra::lab::{self, Login, RemoteError};
-use crate::infra::node::{ScriptFile, script_file};
-use crate::plan::{Layout, NodePlan, NodeRole};
+use crate::lab::{self, Login, RemoteError};
+use crate::node::{ScriptFile, script_file};
 
 /// Prints a server's facts, one `key=value` per line.
 const LOOK: &str = include_str!("look.sh");
@@ -34,7 +34,7 @@ const TAKEN: &str = include_str!("taken.sh");
 const CLOSE: &str = "systemctl stop regent-preflight.service";
 
 /// The hint for a server that regent cannot log in to.
-pub(crate) const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. regent uses \
+pub const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. regent uses \
  the SSH agent and configuration of the user who runs it, so run it without `sudo`, or name a key (`ssh.key` in \
  cluster.yaml, or `--key`)";
 
@@ -166,7 +166,7 @@ pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result
 }
 
 /// Like [`look_at_nodes`], for a cluster with this API port and etcd directory.
-pub(crate) async fn look_at_nodes_with(
+pub async fn look_at_nodes_with(
     layout: &Layout,
     nodes: &[&NodePlan],
     members: &[&NodePlan],

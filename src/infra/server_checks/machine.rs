@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use regent_model::config::Destination;
+
 use super::Interface;
-use crate::config::Destination;
 
 /// The facts about a server.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,13 @@
 //! Checks servers for regent's own nodes, which need less than kubeadm in some respects and more in others.
 
+use regent_model::config::MachineAddress;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+
 use super::{
     CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, platform,
     system,
 };
-use crate::config::MachineAddress;
-use crate::infra::host_checks::{Finding, State, finding, missing};
-use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use crate::host_checks::{Finding, State, finding, missing};
 
 /// In MiB. regent's images take 1.6 GB, and briefly exist twice.
 const IMAGES_MIB: u64 = 4 << 10;

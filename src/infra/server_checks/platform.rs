@@ -1,9 +1,10 @@
 //! Checks a server's distribution and processor.
 
+use regent_model::config::Architecture;
+
 use super::Machine;
-use crate::config::Architecture;
-use crate::infra::host_checks::{State, doubtful, missing};
-use crate::infra::os::{DEBIAN, FAMILIES, Family};
+use crate::host_checks::{State, doubtful, missing};
+use crate::os::{DEBIAN, FAMILIES, Family};
 
 /// The checks for a host node. `planned` is the architecture that `cluster.yaml` gives it, if there is a file.
 pub(super) fn for_host(machine: &Machine, planned: Option<Architecture>) -> Vec<State> {

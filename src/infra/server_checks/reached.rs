@@ -5,14 +5,14 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use regent_model::config::MachineAddress;
+use regent_model::config::layout::ETCD_PORT;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::ssh_session::run;
 use super::{LookError, Machine};
-use crate::config::MachineAddress;
-use crate::config::layout::ETCD_PORT;
-use crate::infra::lab::{self, Login};
+use crate::lab::{self, Login};
 
 /// Long enough for one lost packet to be resent.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -68,7 +68,7 @@ pub async fn lets_in(machine: &MachineAddress) -> Result<(), LookError> {
 }
 
 /// Returns the host name that a kubelet on this server would see.
-pub(crate) async fn host_name(machine: &MachineAddress) -> Result<String, LookError> {
+pub async fn host_name(machine: &MachineAddress) -> Result<String, LookError> {
     let script = Login::from(machine).only_there("uname -n");
     run(&machine.login, None, &script).await
 }

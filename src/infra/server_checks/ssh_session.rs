@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use camino::Utf8Path;
+use regent_model::config::Destination;
 use tokio::task::spawn_blocking;
 
 use super::LookError;
-use crate::config::Destination;
-use crate::infra::host::process::ProcessId;
-use crate::infra::lab::{Login, RemoteError, Session, Shell};
-use crate::infra::node::log;
-use crate::infra::node::script::reason;
+use crate::host::process::ProcessId;
+use crate::lab::{Login, RemoteError, Session, Shell};
+use crate::node::log;
+use crate::node::script::reason;
 
 /// A check takes a second, or ten with a slow disk.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -98,7 +98,7 @@ fn run_in(mut shell: Shell, script: &str) -> Result<(Shell, String), String> {
 ///
 /// # Errors
 /// When the login or the script fails.
-pub(crate) async fn run(
+pub async fn run(
     host: &Destination,
     config: Option<&Utf8Path>,
     script: &str,

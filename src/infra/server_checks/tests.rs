@@ -1,7 +1,8 @@
+use regent_model::config::PodNetwork;
+use regent_model::fixture::planned;
+use regent_model::plan::Plan;
+
 use super::*;
-use crate::config::PodNetwork;
-use crate::plan::Plan;
-use crate::plan::derive::tests::planned;
 
 pub(super) fn machine(place: u8) -> Machine {
     Machine {
@@ -260,7 +261,7 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     }
     let endpoint = "10.0.0.10".parse().unwrap();
     let text = describe(&machines, 3, endpoint).unwrap();
-    let spec = crate::config::load(&text, "", &Default::default())
+    let spec = regent_model::config::load(&text, "", &Default::default())
         .unwrap()
         .spec;
     let named = spec
@@ -270,7 +271,7 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
         .chain(&spec.workers.machines);
     let logins = named.map(|machine| machine.reached(&spec.ssh).login);
     assert!(logins.eq(machines.iter().map(|machine| machine.host.clone())));
-    insta::with_settings!({snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"), prepend_module_to_snapshot => false, omit_expression => true}, {
+    insta::with_settings!({snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"), prepend_module_to_snapshot => false, omit_expression => true}, {
         insta::assert_snapshot!("servers", text);
     });
 
@@ -282,10 +283,10 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
         describe(&machines, 3, endpoint),
         describe_with(&machines, 4, endpoint, true, Default::default()),
     ] {
-        let loaded = crate::config::load(&text.unwrap(), "", &Default::default());
+        let loaded = regent_model::config::load(&text.unwrap(), "", &Default::default());
         assert_eq!(
             loaded.unwrap().spec.network.cni,
-            crate::config::PodNetwork::Flannel
+            regent_model::config::PodNetwork::Flannel
         );
     }
     assert!(subnets(&machines).is_some() && subnets(&machines[..3]).is_none());
@@ -318,7 +319,7 @@ fn an_older_kubernetes_gets_its_dns_budget() {
     let endpoint = "10.0.0.10".parse().unwrap();
     for (version, share) in [("1.33.4", "60%"), ("1.34.3", "10%")] {
         let text = describe_with(&machines, 3, endpoint, false, version.parse().unwrap());
-        let loaded = crate::config::load(&text.unwrap(), "", &Default::default());
+        let loaded = regent_model::config::load(&text.unwrap(), "", &Default::default());
         let budgets = loaded.unwrap().spec.budgets;
         assert_eq!(budgets.cluster_dns_failures.to_string(), share);
     }
@@ -330,16 +331,18 @@ fn case_no_workers() {
     let machines: Vec<_> = (1..=4).map(machine).collect();
     let spec = |machines: &[Machine]| {
         let text = describe(machines, 3, "10.0.0.10".parse().unwrap()).unwrap();
-        let loaded = crate::config::load(&text, "", &Default::default());
+        let loaded = regent_model::config::load(&text, "", &Default::default());
         loaded.unwrap().spec
     };
     assert!(!spec(&machines).control_plane.schedulable);
-    let plan = crate::plan::derive::plan(
+    let plan = regent_model::plan::derive::plan(
         &spec(&machines[..3]),
-        crate::config::Driver::Lxc,
+        regent_model::config::Driver::Lxc,
         Default::default(),
     );
-    let files = crate::plan::render::files(&plan, &[]).unwrap().into_iter();
+    let files = regent_model::plan::render::files(&plan, &[])
+        .unwrap()
+        .into_iter();
     let configs: Vec<_> = files
         .filter(|(path, _)| path.as_str().contains("/kubeadm-"))
         .collect();

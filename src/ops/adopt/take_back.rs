@@ -1,14 +1,15 @@
 //! `regent adopt` on a cluster that already has its `cluster.yaml`, after plain kubeadm has changed it.
 
+use regent_adopt::Cluster;
+use regent_clients::kubernetes;
+use regent_infra::lab::{LabPaths, Record};
+use regent_model::config::KubernetesVersion;
+use regent_model::file;
+use regent_model::name::ClusterName;
+use regent_reconcile::{self as reconcile, ReconcileProgress};
+
 use super::{Adopted, INTERRUPTED, conclude};
-use crate::adopt::Cluster;
-use crate::clients::kubernetes;
-use crate::config::KubernetesVersion;
-use crate::file;
-use crate::infra::lab::{LabPaths, Record};
-use crate::name::ClusterName;
 use crate::ops::{self, CommandError, LockMode, Session};
-use crate::reconcile::{self, ReconcileProgress};
 
 /// Whether the lab at `paths` belongs to this cluster, and has no container nodes. Those run only regent's images, so
 /// kubeadm cannot have changed their version.

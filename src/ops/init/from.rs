@@ -3,12 +3,12 @@
 use std::net::Ipv4Addr;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_adopt::Inventory;
+use regent_adopt::import::{Draft, ImportError, Input, Omission, ansible, kind, kubeadm};
+use regent_model::config::{SshSpec, yaml};
+use regent_model::file;
 
 use super::{NOTHING_WRITTEN, Servers};
-use crate::adopt::Inventory;
-use crate::adopt::import::{Draft, ImportError, Input, Omission, ansible, kind, kubeadm};
-use crate::config::{SshSpec, yaml};
-use crate::file;
 use crate::ops::{CommandError, Session, newest_patch};
 
 /// The files to convert, and the options that complete an inventory.

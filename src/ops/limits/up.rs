@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use regent_adopt::limits::{Limit, LimitKind, Operation};
+use regent_infra::lab::{LabPaths, Record};
+use regent_infra::site::{Overrides, Site, SkippableCheck};
+use regent_model::plan::{ENCRYPTION, NodePlan, NodeRole, Plan, difference};
+use regent_model::program;
+use regent_reconcile::{self as reconcile, Action, Preview, ReconcileProgress, Refusal};
+
 use super::{current, remember};
-use crate::adopt::limits::{Limit, LimitKind, Operation};
-use crate::infra::lab::{LabPaths, Record};
-use crate::infra::site::{Overrides, Site, SkippableCheck};
 use crate::ops::{
     self, CommandError, LockMode, NOTHING_CHANGED, Session, on_own_thread, pinned_clients,
 };
-use crate::plan::{ENCRYPTION, NodePlan, NodeRole, Plan, difference};
-use crate::program;
-use crate::reconcile::{self, Action, Preview, ReconcileProgress, Refusal};
 
 /// How `up` continues.
 #[derive(Debug)]
@@ -207,10 +208,11 @@ fn of_preview(preview: &Preview) -> BTreeSet<Operation> {
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::recorded;
+    use regent_model::config::{BalancerNodes, ClusterSpec, Endpoint, Install, PodNetwork};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::{BalancerNodes, ClusterSpec, Endpoint, Install, PodNetwork};
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
 
     fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
         planned(|spec| {

@@ -5,13 +5,13 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use flate2::read::MultiGzDecoder;
+use regent_model::file::PARTIAL;
+use regent_model::plan::ImageArchive;
+use regent_store::{at, remove};
 use serde_json::Value;
 
 use super::LoadError;
-use crate::file::PARTIAL;
 use crate::ops::referenced_files::{inspect_image_archive, qualified_image_name};
-use crate::plan::ImageArchive;
-use crate::store::{at, remove};
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 

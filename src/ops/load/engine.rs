@@ -5,12 +5,12 @@ use std::io::{self, Read as _, Seek as _};
 use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 
 use camino::Utf8PathBuf;
+use regent_infra::host::user::User;
+use regent_model::event::plain;
+use regent_model::program;
 use rustix::process::geteuid;
 
 use super::LoadError;
-use crate::event::plain;
-use crate::infra::host::user::User;
-use crate::program;
 
 /// The timeouts for looking up an image and for saving it, as `timeout` takes them.
 const FIND_TIMEOUT: &str = "30s";

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::store::FileError;
-use crate::store::oci::OciError;
+use regent_store::FileError;
+use regent_store::oci::OciError;
 
 /// Why images could not be loaded. `from` names an archive, or an engine's image.
 #[derive(Debug, thiserror::Error)]

@@ -4,16 +4,16 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Registries;
+use regent_model::event::Events;
+use regent_model::file::PARTIAL;
+use regent_model::plan::ImageArchive;
+use regent_store::oci::{Client, OciError, Reference};
+use regent_store::{at, remove};
 
 use super::engine::Engine;
 use super::{LoadError, archive};
-use crate::config::Registries;
-use crate::event::Events;
-use crate::file::PARTIAL;
 use crate::ops::referenced_files::qualified_image_name;
-use crate::plan::ImageArchive;
-use crate::store::oci::{Client, OciError, Reference};
-use crate::store::{at, remove};
 
 const STANDARD_INPUT: &str = "standard input";
 

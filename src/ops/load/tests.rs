@@ -1,10 +1,10 @@
 use std::io::Write as _;
 
 use proptest::prelude::*;
+use regent_infra::lab::fixture::recorded;
+use regent_model::fixture::planned;
 
 use super::*;
-use crate::infra::lab::tests::recorded;
-use crate::plan::derive::tests::planned;
 
 fn scratch() -> (tempfile::TempDir, Utf8PathBuf) {
     let scratch = tempfile::tempdir().unwrap();
@@ -156,7 +156,7 @@ fn up_keeps_loaded_images_and_drops_those_removed_from_the_file() {
     };
     let mut running = from_file.clone();
     running.images = vec![removed, archive.clone()];
-    crate::file::write_json(&paths.record(), &recorded(Some(&running), None)).unwrap();
+    regent_model::file::write_json(&paths.record(), &recorded(Some(&running), None)).unwrap();
 
     let mut wanted = from_file;
     for _ in 0..2 {

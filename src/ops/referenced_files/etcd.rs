@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_clients::etcd::{Client, Identity};
+use regent_model::certificate;
+use regent_model::config::ExternalEtcdSpec;
+use regent_model::plan::EtcdClient;
+use regent_model::sha256::Sha256;
 
 use super::{ReferencedFileError, ValidationError, text};
-use crate::certificate;
-use crate::clients::etcd::{Client, Identity};
-use crate::config::ExternalEtcdSpec;
-use crate::plan::EtcdClient;
-use crate::sha256::Sha256;
 
 /// Checks that the CA, certificate and key are usable together. The plan gets their paths, never their content.
 pub(super) fn read(
@@ -54,8 +54,9 @@ pub(super) fn read(
 mod tests {
     use std::fs;
 
+    use regent_testing::authority::Authority;
+
     use super::*;
-    use crate::clients::kubernetes::authority::Authority;
 
     #[test]
     fn a_certificate_its_key_and_their_authority_belong_together() {

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::text::open;
+use regent_model::plan::ImageArchive;
+use regent_store::Sha256;
 use serde::Deserialize;
 
 use super::{ReferencedFileError, ValidationError, unless_errors, unreadable};
-use crate::file::text::open;
-use crate::plan::ImageArchive;
-use crate::store::Sha256;
 
 /// The size limit of an index, which normally has a few kilobytes.
 const MAX_INDEX: u64 = 1 << 20;

@@ -1,10 +1,10 @@
 //! Reads and validates the user's manifests before anything is built.
 
 use camino::Utf8Path;
+use regent_model::config::yaml;
 use serde_json::Value;
 
 use super::{ReferencedFileError, ValidationError, entries, text, unless_errors};
-use crate::config::yaml;
 
 /// Returns the name and text of each manifest in `directory`, sorted by name regardless of the locale.
 ///

@@ -12,11 +12,10 @@ use std::fmt;
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
-
-use crate::config::ClusterSpec;
-use crate::file::text::TextError;
-use crate::plan::derive::ReferencedFiles;
 pub(super) use images::{full as qualified_image_name, inspect as inspect_image_archive};
+use regent_model::config::ClusterSpec;
+use regent_model::file::text::TextError;
+use regent_model::plan::derive::ReferencedFiles;
 
 /// An error in a referenced file. Displays as `FILE:LINE: MESSAGE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,7 +150,7 @@ fn entries(
 
 /// Reads a file as UTF-8 text.
 fn text(path: &Utf8Path) -> Result<String, ValidationError> {
-    crate::file::text::read(path).map_err(|error| ValidationError::of_text(path, error))
+    regent_model::file::text::read(path).map_err(|error| ValidationError::of_text(path, error))
 }
 
 /// Returns `found` unless there are errors.

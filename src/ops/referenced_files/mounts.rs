@@ -1,8 +1,7 @@
 //! The host directories that `mounts` names.
 
 use camino::{Utf8Path, Utf8PathBuf};
-
-use crate::config::MountSpec;
+use regent_model::config::MountSpec;
 
 /// The hint for a failed [`check`]. A directory that regent created under sudo would belong to root.
 pub(in crate::ops) const HINT: &str =
@@ -37,8 +36,9 @@ pub(in crate::ops) fn check(mounts: &[MountSpec]) -> Result<(), String> {
 mod tests {
     use std::fs;
 
+    use regent_model::config::{Driver, DriverDecision, Machine};
+
     use super::*;
-    use crate::config::{Driver, DriverDecision, Machine};
     use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
 
     #[test]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{NodeFileSpec, read_node_file};
 
 use super::{ReferencedFileError, ValidationError, unless_errors};
-use crate::config::{NodeFileSpec, read_node_file};
 
 /// Returns the text of each file, by its `from`.
 pub(super) fn read(

@@ -2,11 +2,11 @@
 //! reports an invalid patch only on the node.
 
 use camino::Utf8Path;
+use regent_model::config::KubernetesVersion;
+use regent_model::config::yaml;
 use serde_json::Value;
 
 use super::{ReferencedFileError, ValidationError, entries, text, unless_errors};
-use crate::config::KubernetesVersion;
-use crate::config::yaml;
 
 /// kubeadm's patch targets, each with the first minor version that supports it, or 0 for all
 /// (`cmd/kubeadm/app/util/patches`).

@@ -1,11 +1,12 @@
 //! Reads the user's checks from `cluster.yaml`, once for each command.
 
+use regent_model::config::{self, Loaded};
+use regent_verify::Checks;
+
 use super::Session;
-use crate::config::{self, Loaded};
 use crate::ops::CommandError;
 use crate::ops::cluster_file::{self, ClusterFileError};
 use crate::ops::twin::TWIN_VARIABLE;
-use crate::verify::Checks;
 
 const HINT: &str = "paths are relative to this file; no fault was injected";
 

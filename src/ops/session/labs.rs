@@ -1,18 +1,18 @@
 //! Opens the session's lab, chooses its driver and builds its node image.
 
 use camino::Utf8PathBuf;
+use regent_infra::host_checks::{self, Guests};
+use regent_infra::lab::{Lab, LabError, LabPaths};
+use regent_model::config::{Driver, DriverDecision, Machine, Tuning};
+use regent_model::name::ClusterName;
+use regent_model::plan::Plan;
+use regent_model::plan::render::libvirt::Accelerator;
+use regent_store::image::{self, MachineImage, NodeImage};
 
 use super::Session;
 use super::sources::BUILD_INTERRUPTED;
-use crate::config::{Driver, DriverDecision, Machine, Tuning};
-use crate::infra::host_checks::{self, Guests};
-use crate::infra::lab::{Lab, LabError, LabPaths};
-use crate::name::ClusterName;
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{self, CommandError, LockMode, Opened, ownership};
-use crate::plan::Plan;
-use crate::plan::render::libvirt::Accelerator;
-use crate::store::image::{self, MachineImage, NodeImage};
 
 impl Session<'_> {
     /// The paths of a cluster's lab.
@@ -74,7 +74,7 @@ impl Session<'_> {
             return;
         };
         let text = String::from_utf8_lossy(&bytes);
-        if let Ok(Some(loaded)) = crate::config::load_checks(&text, self.file.as_str()) {
+        if let Ok(Some(loaded)) = regent_model::config::load_checks(&text, self.file.as_str()) {
             opened
                 .plan
                 .budgets

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::Lab;
+use regent_infra::site::Site;
+use regent_model::plan::Plan;
 
 use super::Session;
-use crate::infra::lab::Lab;
-use crate::infra::site::Site;
 use crate::ops::{CommandError, LockMode, NOTHING_CHANGED, Opened};
-use crate::plan::Plan;
 
 impl Session<'_> {
     /// Runs `work` on its own thread and waits for it. After an interrupt the thread runs on until the process exits.

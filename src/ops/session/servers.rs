@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use regent_infra::lab::Record;
+use regent_infra::server_checks;
+use regent_model::config::Connect;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_model::plan::derive::{self, ServerConflict, Servers};
+
 use super::Session;
-use crate::config::Connect;
-use crate::fan_out::on_nodes;
-use crate::infra::lab::Record;
-use crate::infra::server_checks;
-use crate::name::NodeName;
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{CommandError, NOTHING_CHANGED, resolve_node};
-use crate::plan::Plan;
-use crate::plan::derive::{self, ServerConflict, Servers};
 
 /// How a command finds the names of nodes on servers.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
+use regent_infra::lab::{LabPaths, Record};
+use regent_model::config::KubeProxyMode;
+use regent_model::plan::Plan;
+use regent_store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
 use super::Session;
-use crate::config::KubeProxyMode;
-use crate::infra::lab::{LabPaths, Record};
 use crate::ops::{self, CommandError, Opened, limits, ownership};
-use crate::plan::Plan;
-use crate::store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
 pub(super) const BUILD_INTERRUPTED: &str =
     "finished builds and partial downloads are kept; run the same command to get the rest";

@@ -5,13 +5,14 @@
 
 use std::net::Ipv4Addr;
 
+use regent_infra::lab::{Conversion, Lab, LabPaths, Record};
+use regent_infra::site::Overrides;
+use regent_model::plan::derive::{ServerConflict, with_containers, without_server};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_reconcile::{Action, Outcome, Preview, ReconcileProgress, UpOptions};
+
 use super::{INTERRUPTED, apply, preflight_before_build, preview};
-use crate::infra::lab::{Conversion, Lab, LabPaths, Record};
-use crate::infra::site::Overrides;
 use crate::ops::{BackupSource, CommandError, Session, on_own_thread, servers};
-use crate::plan::derive::{ServerConflict, with_containers, without_server};
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::{Action, Outcome, Preview, ReconcileProgress, UpOptions};
 
 /// The conversions that `cluster.yaml` asks for.
 #[derive(Debug)]

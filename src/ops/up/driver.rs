@@ -1,10 +1,11 @@
 //! The driver of a new lab whose file says `driver: auto`.
 
-use crate::config::{Driver, DriverDecision, Machine, Memory};
-use crate::infra::provider::Capabilities;
+use regent_infra::provider::Capabilities;
+use regent_model::config::{Driver, DriverDecision, Machine, Memory};
+use regent_model::plan::Plan;
+
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{CommandError, Session};
-use crate::plan::Plan;
 
 /// Reads the file, and chooses containers if virtual machines would not fit. A twin keeps its cluster's driver.
 pub(super) fn read_file(session: &Session, machine: &Machine) -> Result<ClusterFile, CommandError> {
@@ -32,8 +33,9 @@ fn containers_instead(plan: &Plan, machine: &Machine) -> Option<DriverDecision> 
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn virtual_machines_that_do_not_fit_become_containers() {

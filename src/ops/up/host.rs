@@ -1,11 +1,12 @@
 //! Checks that the host of a lab's nodes has what they need, before an image is built.
 
+use regent_infra::host_checks::{self, Finding, State};
+use regent_infra::provider::{Capabilities, examine_host};
+use regent_model::config::Connect;
+use regent_model::plan::Plan;
+
 use super::UpError;
-use crate::config::Connect;
-use crate::infra::host_checks::{self, Finding, State};
-use crate::infra::provider::{Capabilities, examine_host};
 use crate::ops::{CommandError, NOTHING_CHANGED, Session};
-use crate::plan::Plan;
 
 /// The part of the host's setup that is incomplete.
 #[derive(Debug, Clone, Copy)]
@@ -87,8 +88,9 @@ fn require(findings: Vec<Finding>, setup: HostSetup) -> Result<(), UpError> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     /// regent itself may run in a container, whose file system cannot hold an overlay.
     #[test]

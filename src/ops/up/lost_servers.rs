@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::MachineAddress;
-use crate::infra::lab::{Lab, LabPaths, Record};
-use crate::infra::provider::Capabilities;
-use crate::infra::server_checks;
-use crate::name::NodeName;
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_infra::provider::Capabilities;
+use regent_infra::server_checks;
+use regent_model::config::MachineAddress;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+
 use crate::ops::{CommandError, NOTHING_CHANGED, Session, resolve_node};
-use crate::plan::{NodePlan, Plan};
 
 /// Why `--lost` is refused.
 #[derive(Debug, thiserror::Error)]

@@ -1,12 +1,13 @@
 //! A verification on existing servers needs the user's confirmation: it disrupts the cluster and other workloads there.
 
+use regent_infra::fault::ServerImpact;
+use regent_infra::provider::Capabilities;
+use regent_model::event::Events;
+use regent_model::name::ClusterName;
+use regent_model::plan::Plan;
+use regent_verify::{Cell, Fault, Matrix, Scenario, Target};
+
 use super::{Refusal, Result, target};
-use crate::event::Events;
-use crate::infra::fault::ServerImpact;
-use crate::infra::provider::Capabilities;
-use crate::name::ClusterName;
-use crate::plan::Plan;
-use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
 
 /// What a verification is about to do.
 #[derive(Clone, Copy)]
@@ -96,12 +97,13 @@ fn node_count(plan: &Plan, target: &Target) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::fault;
+    use regent_infra::provider;
+    use regent_model::config::Connect;
+    use regent_model::fixture::planned;
+    use regent_verify::DEFAULT_MATRIX;
+
     use super::*;
-    use crate::config::Connect;
-    use crate::infra::fault;
-    use crate::infra::provider;
-    use crate::plan::derive::tests::planned;
-    use crate::verify::DEFAULT_MATRIX;
 
     #[test]
     fn the_impact_is_described() {

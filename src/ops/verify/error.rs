@@ -3,13 +3,13 @@
 use std::io;
 
 use camino::Utf8PathBuf;
+use regent_infra::fault::FaultError;
+use regent_infra::lab::ActiveFault;
+use regent_model::config::KubernetesVersion;
+use regent_model::name::{ClusterName, NodeName, SnapshotName};
+use regent_verify::{BaselineError, LeftError, LocateError, MatrixError, Target, VerifyError};
 
-use crate::config::KubernetesVersion;
-use crate::infra::fault::FaultError;
-use crate::infra::lab::ActiveFault;
-use crate::name::{ClusterName, NodeName, SnapshotName};
 use crate::ops::CommandError;
-use crate::verify::{BaselineError, LeftError, LocateError, MatrixError, Target, VerifyError};
 
 /// A request that does not fit the cluster or contradicts itself. Nothing was changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

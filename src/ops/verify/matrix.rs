@@ -5,15 +5,15 @@ mod twins;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_infra::lab::Snapshot;
+use regent_model::name::{ClusterName, SnapshotName};
+use regent_model::plan::Plan;
+use regent_verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, Shard, TWINS_MATRIX, Target};
 
 use self::runner::Runner;
 use super::consent::Planned;
 use super::{Options, Refusal, Result, VerificationError, prepare, target};
-use crate::infra::lab::Snapshot;
-use crate::name::{ClusterName, SnapshotName};
 use crate::ops::{LockMode, Opened, Session, twin};
-use crate::plan::Plan;
-use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, Shard, TWINS_MATRIX, Target};
 
 /// Where a matrix comes from.
 #[derive(Debug)]

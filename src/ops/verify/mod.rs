@@ -13,13 +13,14 @@ use camino::Utf8PathBuf;
 
 use self::consent::Planned;
 pub(crate) use self::error::{Refusal, VerificationError};
+use regent_adopt::limits::Operation;
+use regent_clients::kubernetes::check_admin_kubeconfig;
+use regent_model::config::Limit;
+use regent_model::name::ClusterName;
+use regent_store::image::{HostPart, NodeImage};
+use regent_verify::Verdict;
+
 use super::{LockMode, Opened, Session, client_go_probe, limits};
-use crate::adopt::limits::Operation;
-use crate::clients::kubernetes::check_admin_kubeconfig;
-use crate::config::Limit;
-use crate::name::ClusterName;
-use crate::store::image::{HostPart, NodeImage};
-use crate::verify::Verdict;
 
 type Result<T, E = VerificationError> = std::result::Result<T, E>;
 

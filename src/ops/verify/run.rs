@@ -5,15 +5,15 @@ use std::time::Duration;
 use camino::{Utf8Path, Utf8PathBuf};
 use futures::future::join_all;
 use jiff::Timestamp;
+use regent_infra::fault;
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::config::Limit;
+use regent_model::node_time;
+use regent_verify::{self as verify, Operation, Scenario};
 
 use super::{Result, Run, VerificationError, target};
-use crate::config::Limit;
-use crate::infra::fault;
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::node_time;
 use crate::ops::{CommandError, Session};
-use crate::verify::{self, Operation, Scenario};
 
 /// How long a run waits for its preconditions. After the loss of a worker, its pods take half a minute to move.
 const REST_TIMEOUT: Duration = Duration::from_secs(120);

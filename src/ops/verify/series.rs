@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
+use regent_infra::site::Site;
+use regent_model::config::Connect;
+use regent_verify::{
+    self as verify, Baseline, CheckRegression, Regression, Ruling, Scenario, Series, Verdict,
+};
 
 use super::consent::Planned;
 use super::{Options, Refusal, Result, Run, VerificationError, prepare, run, target};
-use crate::config::Connect;
-use crate::infra::site::Site;
 use crate::ops::{CommandError, LockMode, Opened, Session};
-use crate::verify::{
-    self, Baseline, CheckRegression, Regression, Ruling, Scenario, Series, Verdict,
-};
 
 /// What to run, and how often.
 #[derive(Debug)]

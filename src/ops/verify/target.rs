@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use regent_infra::fault;
+use regent_infra::provider::{self, Capabilities, Strength};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::derive::twin_name;
+use regent_model::plan::{NodePlan, Plan};
+use regent_verify::{self as verify, Fault, Scenario, Target};
+
 use super::{Refusal, Result, VerificationError};
-use crate::infra::fault;
-use crate::infra::provider::{self, Capabilities, Strength};
-use crate::infra::site::Site;
-use crate::name::NodeName;
 use crate::ops::{self, CommandError};
-use crate::plan::derive::twin_name;
-use crate::plan::{NodePlan, Plan};
-use crate::verify::{self, Fault, Scenario, Target};
 
 /// The node that a scenario targets by name.
 fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
@@ -188,8 +189,9 @@ fn representatives<'a>(plan: &'a Plan, target: &Target) -> Vec<&'a NodePlan> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn a_target_accepts_the_long_name_of_a_node() {

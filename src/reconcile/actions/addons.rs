@@ -6,26 +6,26 @@ mod replicas;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
-
-use crate::clients::kubernetes::{
+use regent_clients::kubernetes::{
     Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently,
 };
-use crate::config::KubernetesVersion;
-use crate::infra::provider::Capabilities;
-use crate::node_time;
-use crate::plan::{CONTROL_PLANE, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::store::image;
+use regent_infra::provider::Capabilities;
+use regent_model::config::KubernetesVersion;
+use regent_model::node_time;
+use regent_model::plan::{CONTROL_PLANE, Plan};
+use regent_store::image;
+use serde_json::{Value, json};
 
-pub(in crate::reconcile) use replicas::replicas;
+use crate::ReconcileError;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+
+pub(crate) use replicas::replicas;
 use replicas::replicas_now;
 pub(super) use replicas::{await_dns_pods, may_hold_replicas_back};
 
 /// kubeadm's names for the objects and containers of CoreDNS and kube-proxy, and for the DNS Service.
 pub(super) const COREDNS: &str = "coredns";
-pub(in crate::reconcile) const PROXY: &str = "kube-proxy";
+pub(crate) const PROXY: &str = "kube-proxy";
 const SERVICE: &str = "kube-dns";
 
 /// Pods use their own node's CoreDNS while it is ready, so the loss of a node does not affect DNS on the others. Stable
@@ -33,10 +33,7 @@ const SERVICE: &str = "kube-dns";
 const TRAFFIC_DISTRIBUTION: &str = "PreferSameNode";
 
 /// Applies the CoreDNS settings and the pod CIDRs. If they are in place already, no pod restarts.
-pub(in crate::reconcile) async fn ensure(
-    plan: &Plan,
-    kubernetes: &Kubernetes,
-) -> Result<(), KubernetesError> {
+pub(crate) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
     let nodes = kubernetes.nodes().await?;
     let closed = closed(plan, &nodes).count();
     let dns = kubernetes.dns().await?;
@@ -155,7 +152,7 @@ async fn spread_over_nodes(kubernetes: &Kubernetes) -> Result<(), KubernetesErro
 }
 
 /// Sets the planned pod CIDR on each of these Nodes that has none.
-pub(in crate::reconcile) async fn assign_pod_cidrs(
+pub(crate) async fn assign_pod_cidrs(
     plan: &Plan,
     kubernetes: &Kubernetes,
     nodes: &[NodeStatus],
@@ -168,10 +165,7 @@ pub(in crate::reconcile) async fn assign_pod_cidrs(
 }
 
 /// Returns the planned image, by container name, of each add-on that runs another version. Custom images are skipped.
-pub(in crate::reconcile) fn outdated(
-    plan: &Plan,
-    addons: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
+pub(crate) fn outdated(plan: &Plan, addons: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let outdated = addons.iter().filter_map(|(addon, image)| {
         let planned = planned_image(plan, plan.kubernetes, image)?;
         // On host nodes, a later release is the owner's choice.
@@ -182,10 +176,7 @@ pub(in crate::reconcile) fn outdated(
 }
 
 /// Returns the add-ons' custom images, such as those from another registry than the cluster's repository.
-pub(in crate::reconcile) fn foreign<'a>(
-    plan: &Plan,
-    addons: &'a BTreeMap<String, String>,
-) -> Vec<&'a String> {
+pub(crate) fn foreign<'a>(plan: &Plan, addons: &'a BTreeMap<String, String>) -> Vec<&'a String> {
     // Only the tags depend on the version, and the planned version may not be pinned yet.
     let versions = [plan.kubernetes, KubernetesVersion::default()];
     let is_foreign = |image: &&String| {
@@ -217,10 +208,7 @@ fn planned_image(plan: &Plan, version: KubernetesVersion, image: &str) -> Option
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Rolls the add-ons out with the planned version's images, and waits for kube-proxy. The health checks cover CoreDNS.
-pub(in crate::reconcile) async fn upgrade(
-    plan: &Plan,
-    kubernetes: &Kubernetes,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn upgrade(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
     if plan.kubernetes.minor == 34 {
         // The cluster may come from a version without this setting.
@@ -270,7 +258,7 @@ pub(in crate::reconcile) async fn upgrade(
 
 /// Returns the Nodes that accept no new CoreDNS pod: those that a user has cordoned, or that have a taint which is not
 /// in `cluster.yaml`.
-pub(in crate::reconcile) fn closed<'n>(
+pub(crate) fn closed<'n>(
     plan: &'n Plan,
     nodes: &'n [NodeStatus],
 ) -> impl Iterator<Item = &'n NodeStatus> {
@@ -397,10 +385,7 @@ fn with_forwarding(corefile: &str) -> Option<String> {
 
 /// Returns the planned nodes whose Node has no pod CIDR, each with its planned one. Kubernetes' own allocator would
 /// assign CIDRs in the order in which nodes join.
-pub(in crate::reconcile) fn without_range(
-    plan: &Plan,
-    nodes: &[NodeStatus],
-) -> Vec<(String, String)> {
+pub(crate) fn without_range(plan: &Plan, nodes: &[NodeStatus]) -> Vec<(String, String)> {
     let lacking = nodes.iter().filter(|node| node.pod_cidr.is_none());
     let plan = plan.indexed();
     lacking

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use crate::fan_out::try_on_nodes;
-use crate::infra::node::script_file;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{IndexedPlan, NodeRole, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::lookup::{session, silent};
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::fan_out::try_on_nodes;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{IndexedPlan, NodeRole, Plan};
+
+use crate::ReconcileError;
+use crate::lookup::{session, silent};
 
 /// A TCP connection that the cluster needs between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +33,7 @@ impl fmt::Display for Link {
 }
 
 /// Returns every connection that the cluster needs.
-pub(in crate::reconcile) fn links(plan: &Plan) -> Vec<Link> {
+pub(crate) fn links(plan: &Plan) -> Vec<Link> {
     let mut links = Vec::new();
     let all: Vec<_> = plan.nodes.iter().collect();
     let mut servers = all.clone();
@@ -69,7 +70,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// Adopted nodes serve their ports already and may lack `socat`, so they are only targets. Unreachable nodes are
 /// reported elsewhere, and must not keep others from joining.
-pub(in crate::reconcile) async fn check(site: &Site) -> Result<(), ReconcileError> {
+pub(crate) async fn check(site: &Site) -> Result<(), ReconcileError> {
     let silent = BTreeSet::from_iter(silent(site).await?);
     let plan = site.plan.indexed();
     let mut links = links(&site.plan);

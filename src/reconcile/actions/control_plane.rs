@@ -5,32 +5,32 @@ use std::io;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
-
-use crate::certificate;
-use crate::clients::kubernetes;
-use crate::config::CertificateMode;
-use crate::infra::lab::access;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render;
-use crate::plan::render::kubeadm::{
+use regent_clients::kubernetes;
+use regent_infra::lab::access;
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::config::CertificateMode;
+use regent_model::name::NodeName;
+use regent_model::plan::render;
+use regent_model::plan::render::kubeadm::{
     CertificateKey, DISCOVERY, InitSecrets, JoinSecrets, Token, discovery,
 };
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
-use crate::reconcile::actions::{
+use regent_model::plan::{NodePlan, NodeRole};
+
+use crate::actions::kubeadm::{self, CONFIG, Invocation};
+use crate::actions::{
     control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd, renew,
     shell,
 };
-use crate::reconcile::lookup::{api_server, holds, kept, planned, read_pki_files, session};
-use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, whole};
-use crate::reconcile::operations::adopted;
-use crate::reconcile::{ReconcileError, wait};
+use crate::lookup::{api_server, holds, kept, planned, read_pki_files, session};
+use crate::observe::state::kubeadm::{ETCD_CLIENT, whole};
+use crate::operations::adopted;
+use crate::{ReconcileError, wait};
 
 /// The admin kubeconfig.
-pub(in crate::reconcile) const ADMIN: &str = "/etc/kubernetes/admin.conf";
+pub(crate) const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
 /// Exactly the files that control-plane nodes share; etcd's only if it is stacked. With one missing, `kubeadm join`
 /// fails before it changes the cluster. With one more, it finds certificates for another node's name (`certificate
@@ -47,12 +47,12 @@ const SHARED_PKI_FILES: [&str; 8] = [
 ];
 
 /// The timeout of a quick command. A running node answers in milliseconds.
-pub(in crate::reconcile) const ASK: Duration = Duration::from_secs(10);
+pub(crate) const ASK: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether a node's CA certificate differs from the one that regent's kubeconfig trusts. False without a kubeconfig.
-pub(in crate::reconcile) fn is_foreign(trusted: Option<&str>, ca: &[u8]) -> bool {
+pub(crate) fn is_foreign(trusted: Option<&str>, ca: &[u8]) -> bool {
     trusted.is_some_and(|trusted| certificate::fingerprint(ca).as_deref() != Some(trusted))
 }
 
@@ -86,7 +86,7 @@ async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
 }
 
 /// Like [`member`], among the given nodes.
-pub(in crate::reconcile) async fn member_of(
+pub(crate) async fn member_of(
     site: &Site,
     nodes: impl Iterator<Item = &NodePlan>,
 ) -> Result<NodeName, ReconcileError> {
@@ -130,7 +130,7 @@ async fn member_with_ca(
 }
 
 /// Returns the cluster's CA certificate (PEM), preferably from a fully joined node.
-pub(in crate::reconcile) async fn read_ca(site: &Site) -> Result<Vec<u8>, ReconcileError> {
+pub(crate) async fn read_ca(site: &Site) -> Result<Vec<u8>, ReconcileError> {
     if let Ok((_, ca)) = member_with_ca(site, site.plan.control_plane()).await {
         return Ok(ca);
     }
@@ -150,10 +150,7 @@ pub(in crate::reconcile) async fn read_ca(site: &Site) -> Result<Vec<u8>, Reconc
 }
 
 /// Creates the cluster's CA on the node where `kubeadm init` will run.
-pub(in crate::reconcile) async fn create_ca(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn create_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let arguments = &format!("init phase certs ca --config {CONFIG}");
     let config = init_config(site, node, &random_secrets()?)?;
     kubeadm::run(
@@ -171,10 +168,7 @@ pub(in crate::reconcile) async fn create_ca(
 }
 
 /// Whether a cluster was initialized on the node: it has etcd data or, with an external etcd, an API server manifest.
-pub(in crate::reconcile) async fn is_initialized(
-    site: &Site,
-    node: &NodePlan,
-) -> Result<bool, ReconcileError> {
+pub(crate) async fn is_initialized(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     if node.has_member() {
         return kubeadm::has_data(site, &node.name).await;
     }
@@ -183,7 +177,7 @@ pub(in crate::reconcile) async fn is_initialized(
 }
 
 /// The script that fails unless a control-plane node has every file that kubeadm creates there.
-pub(in crate::reconcile) fn require_kubeadm_files(node: &NodePlan) -> String {
+pub(crate) fn require_kubeadm_files(node: &NodePlan) -> String {
     let mut files = whole(node);
     if node.external_etcd && node.adopted {
         // Its owner may keep these elsewhere.
@@ -194,7 +188,7 @@ pub(in crate::reconcile) fn require_kubeadm_files(node: &NodePlan) -> String {
 
 /// Refuses to initialize a cluster or an external etcd if another node of the same role has one. A node may resume its
 /// own.
-pub(in crate::reconcile) async fn refuse_second_cluster(
+pub(crate) async fn refuse_second_cluster(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
@@ -215,10 +209,7 @@ pub(in crate::reconcile) async fn refuse_second_cluster(
 }
 
 /// Fetches the admin kubeconfig from a node. An expired one is renewed first.
-pub(in crate::reconcile) async fn fetch_kubeconfig(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn fetch_kubeconfig(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let session = session(site, node)?;
     let read = || session.read(ADMIN);
     let mut text = read().await?;
@@ -230,21 +221,21 @@ pub(in crate::reconcile) async fn fetch_kubeconfig(
 }
 
 /// Stores a node's kubeconfig as regent's own.
-pub(in crate::reconcile) fn keep_kubeconfig(
+pub(crate) fn keep_kubeconfig(
     site: &Site,
     node: &NodeName,
     text: &[u8],
 ) -> Result<(), ReconcileError> {
     let text = addressed(site, node, text)?;
     let path = site.kubeconfig();
-    crate::file::write_whole(&path, text.as_bytes(), 0o600)
+    regent_model::file::write_whole(&path, text.as_bytes(), 0o600)
         .map_err(|source| ReconcileError::File { path, source })?;
     access::refresh_context(site.lab.paths(), &site.plan, &site.events);
     Ok(())
 }
 
 /// Rewrites a node's kubeconfig for use on this machine.
-pub(in crate::reconcile) fn addressed(
+pub(crate) fn addressed(
     site: &Site,
     node: &NodeName,
     text: &[u8],
@@ -255,9 +246,7 @@ pub(in crate::reconcile) fn addressed(
 
 /// Creates a bootstrap token and, if certificates are uploaded, a certificate key. Both expire soon, so they only serve
 /// this run's joins.
-pub(in crate::reconcile) async fn create_join_secrets(
-    site: &Site,
-) -> Result<JoinSecrets, ReconcileError> {
+pub(crate) async fn create_join_secrets(site: &Site) -> Result<JoinSecrets, ReconcileError> {
     let member = serving(site).await?;
     let created = session(site, &member)?
         .script(format!(
@@ -292,7 +281,7 @@ pub(in crate::reconcile) async fn create_join_secrets(
 }
 
 /// Runs `kubeadm join` on a control-plane node or a worker.
-pub(in crate::reconcile) async fn join(
+pub(crate) async fn join(
     site: &Site,
     node: &NodeName,
     secrets: &JoinSecrets,
@@ -358,7 +347,7 @@ pub(in crate::reconcile) async fn join(
 }
 
 /// A PKI file with the mode that kubeadm gives it: only root can read a key.
-pub(in crate::reconcile) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u8>) -> NodeFile {
+pub(crate) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u8>) -> NodeFile {
     let mode = match path.extension() {
         Some("key") => 0o600,
         _ => 0o644,
@@ -382,12 +371,12 @@ async fn copy_certificates(site: &Site, node: &NodeName) -> Result<(), Reconcile
     Ok(session(site, node)?.push(&files).await?)
 }
 
-pub(in crate::reconcile) fn random_secrets() -> Result<InitSecrets, ReconcileError> {
+pub(crate) fn random_secrets() -> Result<InitSecrets, ReconcileError> {
     with_randomness(InitSecrets::draw)
 }
 
 /// Runs a generator with this machine's source of random bytes.
-pub(in crate::reconcile) fn with_randomness<T>(
+pub(crate) fn with_randomness<T>(
     generate: impl FnOnce(&mut File) -> io::Result<T>,
 ) -> Result<T, ReconcileError> {
     let random = File::open("/dev/urandom");
@@ -396,7 +385,7 @@ pub(in crate::reconcile) fn with_randomness<T>(
         .map_err(ReconcileError::Randomness)
 }
 
-pub(in crate::reconcile) fn init_config(
+pub(crate) fn init_config(
     site: &Site,
     node: &NodeName,
     secrets: &InitSecrets,
@@ -409,7 +398,7 @@ pub(in crate::reconcile) fn init_config(
 }
 
 /// The kubeadm configuration for a node that already has etcd data.
-pub(in crate::reconcile) fn restored_config(
+pub(crate) fn restored_config(
     site: &Site,
     node: &NodeName,
     secrets: &InitSecrets,
@@ -418,7 +407,7 @@ pub(in crate::reconcile) fn restored_config(
     Ok(render::kubeadm::restored(&site.plan, plan, secrets)?)
 }
 
-pub(in crate::reconcile) async fn join_secrets(
+pub(crate) async fn join_secrets(
     site: &Site,
     token: Token,
     key: Option<CertificateKey>,

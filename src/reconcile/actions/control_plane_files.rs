@@ -1,22 +1,22 @@
 //! Copies files that a cluster's owner has put on its nodes to a node that joins.
 
 use camino::Utf8Path;
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::config::ExtraArgs;
+use regent_model::name::NodeName;
+use regent_model::plan::Layout;
 
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::ExtraArgs;
-use crate::infra::node::script_file;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::Layout;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::lookup::session;
-use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
+use crate::ReconcileError;
+use crate::actions::control_plane;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::lookup::session;
+use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// Copies the host files that the existing API servers read to a joining control-plane node. kubeadm configures the
 /// flags and volumes, but does not copy the files. Files that the node has already are kept.
-pub(in crate::reconcile) async fn copy_control_plane_files(
+pub(crate) async fn copy_control_plane_files(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
@@ -58,7 +58,7 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
 
 /// The custom files in kubeadm's PKI directory that flags name. The control plane sees that directory without an extra
 /// volume. kubeadm's own files stay on their nodes.
-pub(in crate::reconcile) fn custom_pki_files(layout: &Layout, flags: &ExtraArgs) -> Vec<String> {
+pub(crate) fn custom_pki_files(layout: &Layout, flags: &ExtraArgs) -> Vec<String> {
     let flags = flags
         .api_server
         .values()
@@ -89,7 +89,7 @@ const PACK_REGISTRIES: &str =
     "[ ! -d /etc/containerd/certs.d ] || tar -C /etc/containerd -chf - certs.d";
 
 /// Copies containerd's settings for mirrors and private registries from a joined node.
-pub(in crate::reconcile) async fn copy_registry_settings(
+pub(crate) async fn copy_registry_settings(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {

@@ -1,26 +1,26 @@
-//! Gives a joining host node what its peer has ([`crate::reconcile::peers`]).
+//! Gives a joining host node what its peer has ([`crate::peers`]).
 
 mod configuration;
 mod images;
 
 use std::collections::BTreeSet;
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::provider::HostSettings;
+use regent_infra::site::Site;
+use regent_model::config::{PackageSource, SECRETS_FLAG, yaml};
+use regent_model::event::abridged;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_model::sha256::Sha256;
 use serde_json::Value;
 
 use self::configuration::{Amendment, PATCHES};
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::{PackageSource, SECRETS_FLAG, yaml};
-use crate::event::abridged;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::provider::HostSettings;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{host, kubeadm};
-use crate::reconcile::lookup::session;
-use crate::reconcile::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::sha256::Sha256;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{host, kubeadm};
+use crate::lookup::session;
+use crate::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
+use crate::{ReconcileError, Refusal};
 
 /// The file with the modules that the peer loads.
 const MODULES: &str = "/etc/modules-load.d/regent-peer.conf";
@@ -32,7 +32,7 @@ const RENDER_CONFIG: &str = "/run/regent/render.yaml";
 const NAMED: usize = 12;
 
 /// Returns what a node of an adopted cluster needs at its installation: no images from the store, and maybe packages.
-pub(in crate::reconcile) async fn installation(
+pub(crate) async fn installation(
     site: &Site,
     node: &NodePlan,
 ) -> Result<HostSettings, ReconcileError> {
@@ -65,7 +65,7 @@ async fn is_installed(site: &Site, node: &NodePlan) -> Result<bool, ReconcileErr
 }
 
 /// A joining node's peer, as it is now.
-pub(in crate::reconcile) struct Source {
+pub(crate) struct Source {
     kubernetes: Kubernetes,
     cluster: Cluster,
     copy: PeerCopy,
@@ -73,10 +73,7 @@ pub(in crate::reconcile) struct Source {
 
 impl Source {
     /// Reads the peer of a node. Returns none if the node copies no peer.
-    pub(in crate::reconcile) async fn read(
-        site: &Site,
-        node: &NodePlan,
-    ) -> Result<Option<Self>, ReconcileError> {
+    pub(crate) async fn read(site: &Site, node: &NodePlan) -> Result<Option<Self>, ReconcileError> {
         if !peers::applies(site, node) {
             return Ok(None);
         }
@@ -92,13 +89,13 @@ impl Source {
     }
 
     /// Whether the peer's control plane is copied, with the files that it reads.
-    pub(in crate::reconcile) fn has_control_plane(&self) -> bool {
+    pub(crate) fn has_control_plane(&self) -> bool {
         !self.copy.replica.control_plane.is_empty()
     }
 
     /// Prepares the node, and returns the amended configuration for `kubeadm join`. A control-plane node must have the
     /// cluster's CA.
-    pub(in crate::reconcile) async fn apply(
+    pub(crate) async fn apply(
         &self,
         site: &Site,
         node: &NodePlan,
@@ -283,7 +280,7 @@ async fn write_patches(
 
 /// Amends the configuration with which `kubeadm init` recreates a node's missing static pods, so that they are copies of
 /// a peer's again. Needs no API. Returns none if no other control-plane node can serve as a peer.
-pub(in crate::reconcile) async fn for_missing_pods(
+pub(crate) async fn for_missing_pods(
     site: &Site,
     node: &NodePlan,
     config: &str,
@@ -316,7 +313,7 @@ pub(in crate::reconcile) async fn for_missing_pods(
 }
 
 /// The shell command that removes the patches after kubeadm has run. They may contain secrets.
-pub(in crate::reconcile) fn remove_patches() -> String {
+pub(crate) fn remove_patches() -> String {
     format!("rm -rf {PATCHES}")
 }
 

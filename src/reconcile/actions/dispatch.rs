@@ -3,44 +3,44 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use regent_clients::kubernetes::{KubeadmSettings, Kubernetes, KubernetesError, patiently};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::{Event, chain};
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::render::kubeadm::JoinSecrets;
+use regent_store::image::NodeImage;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::clients::kubernetes::{KubeadmSettings, Kubernetes, KubernetesError, patiently};
-use crate::event::{Event, chain};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::render::kubeadm::JoinSecrets;
-use crate::reconcile::actions::force_new_cluster::Survivor;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::worker_joins::WorkerJoins;
-use crate::reconcile::actions::{
+use crate::actions::force_new_cluster::Survivor;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::worker_joins::WorkerJoins;
+use crate::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
     force_new_cluster, images, in_place, init, kubeadm, labels, load_balancer, manifests,
     membership, node_settings, reconfigure, recover, renew, setup,
 };
-use crate::reconcile::control_loop::{Outcome, ReconcileTarget};
-use crate::reconcile::failpoint::{self, Moment};
-use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
-use crate::reconcile::observe::{ObserveTimeouts, observe};
-use crate::reconcile::operations::backup::OpenedBackup;
-use crate::reconcile::operations::{rotate, upgrade};
-use crate::reconcile::{Action, ReconcileError, lookup, preflight, wait};
-use crate::store::image::NodeImage;
+use crate::control_loop::{Outcome, ReconcileTarget};
+use crate::failpoint::{self, Moment};
+use crate::observe::state::{ObservedState, ReconcileProgress};
+use crate::observe::{ObserveTimeouts, observe};
+use crate::operations::backup::OpenedBackup;
+use crate::operations::{rotate, upgrade};
+use crate::{Action, ReconcileError, lookup, preflight, wait};
 
 /// Observes a site and performs actions on it. Holds the state that the actions of one run share.
-pub(in crate::reconcile) struct Reconciler<'a> {
-    pub(in crate::reconcile) site: &'a Site,
-    pub(in crate::reconcile) image: &'a NodeImage,
+pub(crate) struct Reconciler<'a> {
+    pub(crate) site: &'a Site,
+    pub(crate) image: &'a NodeImage,
     /// The nodes whose etcd members the user has declared permanently lost.
-    pub(in crate::reconcile) lost: BTreeSet<NodeName>,
+    pub(crate) lost: BTreeSet<NodeName>,
     /// The backup to restore if no node has etcd data.
-    pub(in crate::reconcile) backup: Option<OpenedBackup>,
+    pub(crate) backup: Option<OpenedBackup>,
     /// The secrets for this run's joins. They are never stored.
     secrets: OnceCell<JoinSecrets>,
     /// The data from which etcd was restored after a lost quorum.
-    pub(in crate::reconcile) survivor: OnceCell<Survivor>,
+    pub(crate) survivor: OnceCell<Survivor>,
     /// Lets only one lab node at a time receive the files of a new version.
     files: Mutex<()>,
     /// The observation that ended the last `settle`, which the control loop need not repeat.
@@ -52,7 +52,7 @@ pub(in crate::reconcile) struct Reconciler<'a> {
 const API_RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Observes the whole site, with the timeouts of a run that changes it.
-pub(in crate::reconcile) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
+pub(crate) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
     // The observation reports a broken kubeconfig itself.
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.ok();
     let timeouts = ObserveTimeouts::to_act(site.plan.driver);
@@ -111,7 +111,7 @@ impl ReconcileTarget for Reconciler<'_> {
 }
 
 impl<'a> Reconciler<'a> {
-    pub(in crate::reconcile) fn new(site: &'a Site, image: &'a NodeImage) -> Self {
+    pub(crate) fn new(site: &'a Site, image: &'a NodeImage) -> Self {
         Self {
             site,
             image,
@@ -126,11 +126,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// A reconciler that treats the data of these nodes as permanently lost.
-    pub(in crate::reconcile) fn without(
-        site: &'a Site,
-        image: &'a NodeImage,
-        lost: &BTreeSet<NodeName>,
-    ) -> Self {
+    pub(crate) fn without(site: &'a Site, image: &'a NodeImage, lost: &BTreeSet<NodeName>) -> Self {
         Self {
             lost: lost.clone(),
             ..Self::new(site, image)
@@ -209,7 +205,7 @@ impl<'a> Reconciler<'a> {
 
     /// Creates the join secrets while new nodes boot. `others` is the site without those nodes. A failure is retried at
     /// the first join.
-    pub(in crate::reconcile) async fn prepare_joins(&self, others: &Site) {
+    pub(crate) async fn prepare_joins(&self, others: &Site) {
         let _ = self.join_secrets(others).await;
     }
 

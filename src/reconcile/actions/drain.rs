@@ -2,23 +2,24 @@
 
 use std::time::{Duration, Instant};
 
-use crate::clients::kubernetes::{
+use regent_clients::kubernetes::{
     Fate, HostedPod, Kubernetes, KubernetesError, Leaving, NodeStatus, patiently,
 };
-use crate::event::chain;
-use crate::infra::node::script_file;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodeRole, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::load_balancer::{self, API_RETRY_TIMEOUT};
-use crate::reconcile::lookup::{holds, known};
-use crate::reconcile::operations::adopted;
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodeRole, Plan};
+
+use crate::ReconcileError;
+use crate::actions::load_balancer::{self, API_RETRY_TIMEOUT};
+use crate::lookup::{holds, known};
+use crate::operations::adopted;
 
 /// How long a drain may go without progress, beyond its pods' grace periods. A disruption budget lets the next pod go
 /// only when the previous one's replacement is Ready.
-pub(in crate::reconcile) const STALL: Duration = Duration::from_secs(180);
+pub(crate) const STALL: Duration = Duration::from_secs(180);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -30,7 +31,7 @@ const ENDPOINT_PROPAGATION: Duration = Duration::from_secs(2);
 
 /// Evicts every pod that can move, within disruption budgets. Then stops the node's API server, scheduler and
 /// controller manager.
-pub(in crate::reconcile) async fn drain(
+pub(crate) async fn drain(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -53,7 +54,7 @@ pub(in crate::reconcile) async fn drain(
 const KILL_API_SERVER: &str = "sleep 1; pkill -KILL -x --ns $$ --nslist net kube-apiserver || true";
 
 /// The `drainTimeout` of cluster.yaml.
-pub(in crate::reconcile) fn configured_timeout(plan: &Plan) -> Option<Duration> {
+pub(crate) fn configured_timeout(plan: &Plan) -> Option<Duration> {
     plan.drain_timeout.map(|limit| limit.0)
 }
 
@@ -102,7 +103,7 @@ fn lost(pods: &[HostedPod]) -> Vec<String> {
 
 /// Cordons the node and evicts every pod that can move, within disruption budgets. Returns false if the node or its
 /// kubelet is down, because nothing there can stop a pod.
-pub(in crate::reconcile) async fn drain_pods(
+pub(crate) async fn drain_pods(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -116,7 +117,7 @@ pub(in crate::reconcile) async fn drain_pods(
 }
 
 /// Like [`drain_pods`], with the given timeout, and without waiting for lingering pods.
-pub(in crate::reconcile) async fn evicted(
+pub(crate) async fn evicted(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,

@@ -1,17 +1,15 @@
 //! The key with which API servers encrypt Secrets. All control-plane nodes share it, and kubeadm does not copy it.
 
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::plan::render::kubeadm::{SecretsKey, encryption};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{key_or_certificate, member, with_randomness};
-use crate::reconcile::lookup::{holds, session};
+use regent_infra::site::Site;
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::kubeadm::{SecretsKey, encryption};
+
+use crate::ReconcileError;
+use crate::actions::control_plane::{key_or_certificate, member, with_randomness};
+use crate::lookup::{holds, session};
 
 /// Generates the key on the first control-plane node, unless an earlier run did.
-pub(in crate::reconcile) async fn create_key(
-    site: &Site,
-    node: &NodePlan,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn create_key(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let path = site.plan.layout.secrets_key();
     if node.secrets.is_none() || holds(site, &node.name, format!("test -s {path}")).await? {
         return Ok(());
@@ -20,13 +18,13 @@ pub(in crate::reconcile) async fn create_key(
 }
 
 /// Generates a key with the given serial number.
-pub(in crate::reconcile) fn draw(number: u32) -> Result<SecretsKey, ReconcileError> {
+pub(crate) fn draw(number: u32) -> Result<SecretsKey, ReconcileError> {
     with_randomness(|random| SecretsKey::draw(number, random))
 }
 
 /// Copies the keys from another control-plane node, through regent's memory only. If no other node encrypts Secrets
 /// yet, this one gets a key that only decrypts: the others could not read what it encrypted.
-pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+pub(crate) async fn copy(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     if node.secrets.is_none() {
         return Ok(());
     }
@@ -47,7 +45,7 @@ pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(
 }
 
 /// Writes these keys to a node. Its API server encrypts with the first.
-pub(in crate::reconcile) async fn keep(
+pub(crate) async fn keep(
     site: &Site,
     node: &NodePlan,
     keys: &[SecretsKey],
@@ -57,7 +55,7 @@ pub(in crate::reconcile) async fn keep(
 }
 
 /// Writes an EncryptionConfiguration file to a node.
-pub(in crate::reconcile) async fn push(
+pub(crate) async fn push(
     site: &Site,
     node: &NodePlan,
     content: Vec<u8>,

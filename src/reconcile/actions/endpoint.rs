@@ -5,20 +5,20 @@ use std::io;
 use std::time::Duration;
 
 use camino::Utf8DirEntry;
+use regent_clients::kubernetes::{KubeadmSettings, Kubernetes, patiently, server};
+use regent_infra::node::{script_file, sending};
+use regent_infra::site::Site;
+use regent_model::file;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
+use regent_model::plan::render::backup::{etcd_for, pack_for};
+use regent_model::plan::render::kubeadm::ASIDE;
 
-use crate::clients::kubernetes::{KubeadmSettings, Kubernetes, patiently, server};
-use crate::file;
-use crate::infra::node::{script_file, sending};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodeRole;
-use crate::plan::render::backup::{etcd_for, pack_for};
-use crate::plan::render::kubeadm::ASIDE;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{endpoint_reachability, renew, shell};
-use crate::reconcile::lookup::{planned, session};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::{ReconcileError, wait};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{endpoint_reachability, renew, shell};
+use crate::lookup::{planned, session};
+use crate::observe::observe_etcd;
+use crate::{ReconcileError, wait};
 
 /// The pause between two requests to a load balancer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ fn snapshot(directory: &str, size: u64) -> String {
 
 /// Saves a node's `/etc/kubernetes` as a tar file in the lab's directory, and for a control-plane node an etcd snapshot
 /// too.
-pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+pub(crate) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let keep = |name: String, content: Vec<u8>| {
         let directory = site.lab.paths().saved();
         let path = directory.join(name);
@@ -70,7 +70,7 @@ pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(
 }
 
 /// The nodes that [`save`] has completed.
-pub(in crate::reconcile) fn saved(site: &Site) -> BTreeSet<NodeName> {
+pub(crate) fn saved(site: &Site) -> BTreeSet<NodeName> {
     let entries = site.lab.paths().saved().read_dir_utf8();
     let entries = entries.into_iter().flatten().flatten();
     let node = |entry: Utf8DirEntry| entry.file_name().strip_suffix(".tar")?.parse().ok();
@@ -78,7 +78,7 @@ pub(in crate::reconcile) fn saved(site: &Site) -> BTreeSet<NodeName> {
 }
 
 /// Deletes what [`save`] wrote, once the cluster is back at its old endpoint.
-pub(in crate::reconcile) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
+pub(crate) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
     let path = site.lab.paths().saved();
     match std::fs::remove_dir_all(&path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -90,10 +90,7 @@ pub(in crate::reconcile) fn forget_saved(site: &Site) -> Result<(), ReconcileErr
 
 /// Reissues the API server's certificate with every planned name. The new files are moved over the old ones, so the
 /// running API server always has a certificate. It loads the new one within half a second.
-pub(in crate::reconcile) async fn certify(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let prepare = script_file!("../scripts/prepare-staging-pki.sh").with([ASIDE]);
     session(site, node)?.script(prepare).run().await?;
     renew::certify(site, node).await
@@ -119,15 +116,11 @@ async fn check_external_balancer(site: &Site) -> Result<(), ReconcileError> {
 }
 
 /// Shell text that defines `follow KEY OLD NEW`, which updates a value in root's own kubeconfig.
-pub(in crate::reconcile) const FOLLOW: &str =
-    concat!("\n", include_str!("../scripts/follow-root-kubeconfig.sh"));
+pub(crate) const FOLLOW: &str = concat!("\n", include_str!("../scripts/follow-root-kubeconfig.sh"));
 
 /// Points a node's kubeconfigs at the planned endpoint, except those that use a control-plane node's own API server.
 /// kubelet restarts if its kubeconfig changes; its pods keep running.
-pub(in crate::reconcile) async fn repoint(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn repoint(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     if site.plan.external_balancer() {
         check_external_balancer(site).await?;
     }
@@ -150,10 +143,7 @@ pub(in crate::reconcile) async fn repoint(
 
 /// Writes the planned endpoint into the cluster's objects. `kubeadm-config` is updated last, so it shows that all are
 /// done.
-pub(in crate::reconcile) async fn announce(
-    site: &Site,
-    kubernetes: &Kubernetes,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn announce(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let server = server(&site.plan);
     patiently(API_RETRY_TIMEOUT, || kubernetes.point_to(&server)).await?;
     let place = KubeadmSettings::place(&site.plan)?;

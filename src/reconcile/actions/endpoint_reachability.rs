@@ -7,30 +7,29 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::config::Endpoint;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 
-use crate::config::Endpoint;
-use crate::fan_out::on_nodes;
-use crate::infra::node::script_file;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan, NodeRole};
-use crate::reconcile::actions::control_plane;
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::error::refuse;
-use crate::reconcile::lookup::{api_server, holds, known, session};
-use crate::reconcile::operations::adopted;
-use crate::reconcile::{ReconcileError, Refusal};
+use crate::actions::control_plane;
+use crate::actions::control_plane::ASK;
+use crate::error::refuse;
+use crate::lookup::{api_server, holds, known, session};
+use crate::operations::adopted;
+use crate::{ReconcileError, Refusal};
 
 /// Shell text that prints `closed` unless `$place` (`ADDRESS/PORT`) accepts a connection within ten tries.
-pub(in crate::reconcile) const TRIES: &str =
-    concat!("\n", include_str!("../scripts/try-tcp-port.sh"));
+pub(crate) const TRIES: &str = concat!("\n", include_str!("../scripts/try-tcp-port.sh"));
 
 /// The deadline for [`TRIES`].
 const TRIES_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Refuses to point a node at a load balancer that it cannot reach. For a control-plane node, every reachable adopted
 /// node is checked: that node moves first, and then every kube-proxy at once.
-pub(in crate::reconcile) async fn check_reaches_endpoint(
+pub(crate) async fn check_reaches_endpoint(
     site: &Site,
     repointed: &NodePlan,
 ) -> Result<(), ReconcileError> {
@@ -104,10 +103,7 @@ fn matches_no_proxy(host: &str, port: u16, exceptions: &str) -> bool {
 
 /// Refuses to remove an adopted control-plane node, Ready or not, through which alone others reach the API. A server
 /// that is down, or belongs to another cluster, serves no such clients.
-pub(in crate::reconcile) async fn check_not_needed(
-    site: &Site,
-    name: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn check_not_needed(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let node = known(site, name).ok();
     let Some(node) =
         node.filter(|node| node.kind() == NodeKind::Adopted && node.role == NodeRole::ControlPlane)

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
-use crate::clients::etcd::peer_url;
-use crate::event::chain;
-use crate::infra::node::{NodeError, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::lookup::{kept, session};
-use crate::reconcile::observe::state::Etcd;
-use crate::reconcile::operations::adopted;
+use regent_clients::etcd::peer_url;
+use regent_infra::node::{NodeError, script_file};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::ReconcileError;
+use crate::lookup::{kept, session};
+use crate::observe::state::Etcd;
+use crate::operations::adopted;
 
 /// The etcd flag for a member of an existing cluster.
-pub(in crate::reconcile) const EXISTING: &str = "--initial-cluster-state=existing";
+pub(crate) const EXISTING: &str = "--initial-cluster-state=existing";
 
 /// The script that creates the data of a new one-member cluster, with a temporary etcd that no client can reach.
 ///
@@ -23,7 +24,7 @@ pub(in crate::reconcile) const EXISTING: &str = "--initial-cluster-state=existin
 /// cluster whenever it finds no data. That empty cluster would have the lost one's IDs, which derive from name and
 /// address, and so would take its place. With the flag, etcd exits instead (`bootstrapCluster` in its
 /// `server/etcdserver/bootstrap.go`).
-pub(in crate::reconcile) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
+pub(crate) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
     // The token only feeds the IDs, so it may differ from the configured one in its punctuation.
     let token = plan.extra_args.etcd.get("initial-cluster-token");
     let token = token.map_or("etcd-cluster".to_owned(), |token| {
@@ -37,12 +38,12 @@ pub(in crate::reconcile) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
 }
 
 /// The script that removes an etcd static pod without [`EXISTING`]. It must run in `/etc/kubernetes`.
-pub(in crate::reconcile) fn remove_bootstrapping_pod() -> String {
+pub(crate) fn remove_bootstrapping_pod() -> String {
     script_file!("../scripts/remove-bootstrapping-etcd-pod.sh").with([EXISTING])
 }
 
 /// Shell text that moves etcd data without a write-ahead log to `/var/lib/regent`.
-pub(in crate::reconcile) const WITHOUT_LOG: &str = concat!(
+pub(crate) const WITHOUT_LOG: &str = concat!(
     "\n",
     include_str!("../scripts/archive-etcd-data-without-wal.sh")
 );
@@ -51,10 +52,7 @@ pub(in crate::reconcile) const WITHOUT_LOG: &str = concat!(
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Reads the last revision from a node's disk. None if there is no data that etcd could start from.
-pub(in crate::reconcile) async fn revision(
-    site: &Site,
-    node: &NodeName,
-) -> Result<Option<u64>, ReconcileError> {
+pub(crate) async fn revision(site: &Site, node: &NodeName) -> Result<Option<u64>, ReconcileError> {
     let script = script_file!("../scripts/print-etcd-revision.sh").plain();
     let script = adopted::with_etcdutl(site, node, &script).await?;
     let read = session(site, node)?
@@ -73,7 +71,7 @@ pub(in crate::reconcile) async fn revision(
 
 /// Refuses to delete a former member's data if it is newer than the other members'. They may have started over as a new
 /// cluster.
-pub(in crate::reconcile) async fn check_superseded(
+pub(crate) async fn check_superseded(
     site: &Site,
     node: &NodeName,
     others: &Etcd,
@@ -96,9 +94,10 @@ fn superseded(own: Option<u64>, others: &Etcd) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::superseded;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::planner::after_up;
+    use crate::planner::after_up;
 
     #[test]
     fn data_that_is_newer_than_the_other_members_is_kept() {

@@ -10,15 +10,16 @@
 
 use std::net::Ipv4Addr;
 
-use crate::clients::etcd;
-use crate::clients::kubernetes::{Kubernetes, NodeStatus};
-use crate::config::KubernetesVersion;
-use crate::infra::node::script_file;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::external_etcd::ADD_LEARNER_TIMEOUT;
-use crate::reconcile::actions::kubeadm::CONFIG;
+use regent_clients::etcd;
+use regent_clients::kubernetes::{Kubernetes, NodeStatus};
+use regent_infra::node::script_file;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::config::KubernetesVersion;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::actions::external_etcd::ADD_LEARNER_TIMEOUT;
+use crate::actions::kubeadm::CONFIG;
 
 /// The phases of `kubeadm join` before and after `etcd-join`.
 const EARLIER_PHASES: &str = "preflight,control-plane-prepare,check-etcd,kubelet-start";
@@ -26,18 +27,18 @@ const LATER_PHASES: &str = "kubelet-wait-bootstrap,control-plane-join,wait-contr
 
 /// Whether regent orders the joins. The script needs the phase `etcd-join`, which kubeadm runs from 1.33, and is tuned to
 /// etcd 3.6, which comes with 1.34. Plain `kubeadm join` retries for two minutes while another node's learner exists.
-pub(in crate::reconcile) fn is_possible(version: KubernetesVersion) -> bool {
+pub(crate) fn is_possible(version: KubernetesVersion) -> bool {
     version.minor >= 34
 }
 
 /// kubeadm's arguments for the phases before `etcd-join`.
-pub(in crate::reconcile) fn arguments_before_etcd() -> String {
+pub(crate) fn arguments_before_etcd() -> String {
     format!("join --config {CONFIG} --skip-phases=etcd-join,{LATER_PHASES}")
 }
 
 /// Whether a joining node's kubelet may use the other API servers until its own is ready. False if the API does not
 /// answer.
-pub(in crate::reconcile) async fn kubelet_may_use_endpoint(site: &Site) -> bool {
+pub(crate) async fn kubelet_may_use_endpoint(site: &Site) -> bool {
     let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
         return false;
     };
@@ -54,7 +55,7 @@ fn is_harmless(version: KubernetesVersion, nodes: &[NodeStatus]) -> bool {
 
 /// The script that finishes the join: it adds the node's learner through the member at `member`, lets kubeadm promote
 /// it, and runs the later phases. With `use_endpoint`, kubelet registers through the control plane endpoint meanwhile.
-pub(in crate::reconcile) fn add_and_promote_learner(
+pub(crate) fn add_and_promote_learner(
     plan: &Plan,
     node: &NodePlan,
     member: Ipv4Addr,

@@ -6,27 +6,27 @@
 use std::time::Duration;
 
 use camino::Utf8Path;
+use regent_clients::etcd::client_address;
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::lab::Record;
+use regent_infra::node::NodeFile;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::config::Architecture;
+use regent_model::event::{Events, chain};
+use regent_model::name::NodeName;
+use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
 use tokio::sync::Mutex;
 
-use crate::clients::etcd::client_address;
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::Architecture;
-use crate::event::{Events, chain};
-use crate::infra::lab::Record;
-use crate::infra::node::NodeFile;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::load_balancer::{self, API_RETRY_TIMEOUT};
-use crate::reconcile::actions::{images, in_place, kubeadm};
-use crate::reconcile::lookup::session;
-use crate::reconcile::observe::state::Etcd;
-use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
-use crate::reconcile::operations::defrag::caught_up;
-use crate::reconcile::operations::{rotate, upgrade};
-use crate::reconcile::{ReconcileError, Refusal, wait};
-use crate::store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
+use crate::actions::load_balancer::{self, API_RETRY_TIMEOUT};
+use crate::actions::{images, in_place, kubeadm};
+use crate::lookup::session;
+use crate::observe::state::Etcd;
+use crate::observe::{ObserveTimeouts, client, observe_etcd};
+use crate::operations::defrag::caught_up;
+use crate::operations::{rotate, upgrade};
+use crate::{ReconcileError, Refusal, wait};
 
 const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 
@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// When an upgrade needs the image and it cannot be built.
-pub(crate) fn build_image(
+pub fn build_image(
     record: &Record,
     wanted: &Plan,
     image: &NodeImage,
@@ -77,7 +77,7 @@ pub(crate) fn build_image(
 }
 
 /// Patches the members of a healthy cluster before it is upgraded to `wanted`, whose node image is `image`.
-pub(in crate::reconcile) async fn before_upgrade(
+pub(crate) async fn before_upgrade(
     now: &Site,
     wanted: &Plan,
     image: &NodeImage,
@@ -89,7 +89,7 @@ pub(in crate::reconcile) async fn before_upgrade(
 }
 
 /// The refusals that [`before_upgrade`] would raise for the members that answer now. Changes nothing.
-pub(in crate::reconcile) async fn refusals(site: &Site, now: &Plan, wanted: &Plan) -> Vec<Refusal> {
+pub(crate) async fn refusals(site: &Site, now: &Plan, wanted: &Plan) -> Vec<Refusal> {
     match pending_for_upgrade(site, now, wanted).await {
         Err(ReconcileError::Refused(refusals)) => refusals,
         // `up` repairs the cluster first, and checks again.
@@ -98,7 +98,7 @@ pub(in crate::reconcile) async fn refusals(site: &Site, now: &Plan, wanted: &Pla
 }
 
 /// Tells a dry run which members [`before_upgrade`] would patch.
-pub(in crate::reconcile) async fn announce(site: &Site, now: &Plan, wanted: &Plan) {
+pub(crate) async fn announce(site: &Site, now: &Plan, wanted: &Plan) {
     if now.kubernetes < wanted.kubernetes && EtcdVersion::of(wanted.kubernetes).is_none() {
         site.events.note(format!(
             "etcd's upgrade path is not checked, because regent.lock does not pin Kubernetes {} yet; `regent store build` pins it",
@@ -112,7 +112,7 @@ pub(in crate::reconcile) async fn announce(site: &Site, now: &Plan, wanted: &Pla
 
 /// Patches the members of an external etcd before one of its nodes is recreated, while a restart still costs no quorum. If a member is down
 /// already, [`before_join`] does it after the removal.
-pub(in crate::reconcile) async fn before_replacement(
+pub(crate) async fn before_replacement(
     site: &Site,
     nodes: &[NodeName],
 ) -> Result<(), ReconcileError> {
@@ -124,10 +124,7 @@ pub(in crate::reconcile) async fn before_replacement(
 }
 
 /// Patches the members of an external etcd before a node joins them with the planned version.
-pub(in crate::reconcile) async fn before_join(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn before_join(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     // Several nodes may join at once, and members must restart one at a time.
     static TURN: Mutex<()> = Mutex::const_new(());
     if site.lab.record().earlier.is_empty() {

@@ -6,21 +6,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_clients::etcd::{self, Client, Consistency, Identity, Member};
+use regent_infra::node::NodeFile;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::kubeadm::etcd_member;
 
-use crate::clients::etcd::{self, Client, Consistency, Identity, Member};
-use crate::event::chain;
-use crate::infra::node::NodeFile;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::plan::render::kubeadm::etcd_member;
-use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
-use crate::reconcile::actions::{control_plane, etcd_data, etcd_patch, shell};
-use crate::reconcile::lookup::{kept, planned, session};
-use crate::reconcile::observe::{
-    ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix,
-};
-use crate::reconcile::{ReconcileError, wait};
+use crate::actions::kubeadm::{self, CONFIG, Invocation};
+use crate::actions::{control_plane, etcd_data, etcd_patch, shell};
+use crate::lookup::{kept, planned, session};
+use crate::observe::{ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix};
+use crate::{ReconcileError, wait};
 
 /// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
 const CERTIFICATE_PHASES: [&str; 4] = [
@@ -33,7 +31,7 @@ const POD_PHASE: &str = "etcd local";
 
 /// etcd accepts one learner at a time, and only after all members have been connected for 5 s. When six nodes join, the
 /// last waits for five others.
-pub(in crate::reconcile) const ADD_LEARNER_TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const ADD_LEARNER_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A member starts within seconds, and catches up within seconds more unless the data is gigabytes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,10 +39,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Creates etcd's CA and its first member, after checking again that no other node has data.
-pub(in crate::reconcile) async fn bootstrap(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn bootstrap(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     control_plane::refuse_second_cluster(site, node).await?;
     start_member(site, node, Origin::Bootstraps).await?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
@@ -58,7 +53,7 @@ pub(in crate::reconcile) async fn bootstrap(
 }
 
 /// Adds a member with the others' CA. It joins as a learner, which does not count for the quorum until it is promoted.
-pub(in crate::reconcile) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+pub(crate) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     Box::pin(etcd_patch::before_join(site, node)).await?;
     copy_ca(site, node).await?;
@@ -145,7 +140,7 @@ async fn until<T>(
 
 /// Where a member's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::reconcile) enum Origin<'a> {
+pub(crate) enum Origin<'a> {
     /// The member bootstraps a new cluster.
     Bootstraps,
     /// The member joins this initial cluster: comma-separated `NAME=PEER-URL` entries.
@@ -158,7 +153,7 @@ pub(in crate::reconcile) enum Origin<'a> {
 }
 
 /// Lets kubeadm create a member's certificates and static pod, and starts kubelet.
-pub(in crate::reconcile) async fn start_member(
+pub(crate) async fn start_member(
     site: &Site,
     node: &NodeName,
     origin: Origin<'_>,
@@ -220,7 +215,7 @@ async fn push_private<const N: usize>(
 }
 
 /// Gives a control-plane node the client credentials for an external etcd. Does nothing if etcd is stacked.
-pub(in crate::reconcile) async fn copy_client_credentials(
+pub(crate) async fn copy_client_credentials(
     site: &Site,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
@@ -244,7 +239,7 @@ pub(in crate::reconcile) async fn copy_client_credentials(
 }
 
 /// Refuses to initialize a cluster in a pre-existing etcd that already has data under the cluster's prefix.
-pub(in crate::reconcile) async fn check_prefix_is_empty(
+pub(crate) async fn check_prefix_is_empty(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {

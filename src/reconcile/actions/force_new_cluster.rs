@@ -5,34 +5,33 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
+use regent_clients::etcd;
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeKind;
+use regent_store::image::NodeImage;
 use serde::Serialize;
 
-use crate::clients::etcd;
-use crate::infra::node::script_file;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodeKind;
-use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::actions::{etcd_data, kubeadm, shell, twin};
-use crate::reconcile::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
-use crate::reconcile::lookup::{kept, planned, session};
-use crate::reconcile::observe::state::{Etcd, ReconcileProgress};
-use crate::reconcile::observe::{ObserveTimeouts, observe_etcd};
-use crate::reconcile::operations::backup::OpenedBackup;
-use crate::reconcile::operations::preview::{Preview, preview};
-use crate::reconcile::operations::{adopted, replace};
-use crate::reconcile::{ReconcileError, Refusal, lab_services};
-use crate::store::image::NodeImage;
+use crate::actions::dispatch::Reconciler;
+use crate::actions::{etcd_data, kubeadm, shell, twin};
+use crate::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
+use crate::lookup::{kept, planned, session};
+use crate::observe::state::{Etcd, ReconcileProgress};
+use crate::observe::{ObserveTimeouts, observe_etcd};
+use crate::operations::backup::OpenedBackup;
+use crate::operations::preview::{Preview, preview};
+use crate::operations::{adopted, replace};
+use crate::{ReconcileError, Refusal, lab_services};
 
 /// Shell text that defines `keep DIRECTORY`, which archives old etcd data, and that clears an interrupted restore.
-pub(in crate::reconcile) const KEEP: &str =
-    concat!("\n", include_str!("../scripts/keep-data-before-restore.sh"));
+pub(crate) const KEEP: &str = concat!("\n", include_str!("../scripts/keep-data-before-restore.sh"));
 
 /// The flags of `etcdutl snapshot restore` that turn a snapshot at `revision` into a new cluster.
 ///
 /// Its revisions start far beyond any that a client has seen, and all earlier ones count as compacted. Old watches are
 /// told so and list again, and no controller sees revisions decrease (etcd.io, "Restoring with revision bump").
-pub(in crate::reconcile) fn new_cluster_flags(revision: u64) -> [String; 5] {
+pub(crate) fn new_cluster_flags(revision: u64) -> [String; 5] {
     let bump = revision_bump(Timestamp::now(), revision).to_string();
     [
         "--initial-cluster-token",
@@ -73,7 +72,7 @@ pub struct Survivor {
 /// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// Whether anything changed, as for [`crate::reconcile::up`].
+    /// Whether anything changed, as for [`crate::up`].
     pub outcome: Outcome,
     /// The data from which etcd was restored. None if the quorum came back without a restore.
     pub survivor: Option<Survivor>,
@@ -212,7 +211,7 @@ async fn observe_before_giving_up(site: &Site, node: &NodeName) -> Result<Etcd, 
 ///
 /// Checks again first: the member must not answer, and a quorum must survive without it. If no member answers, a node
 /// that is not `lost` must have data on its disk, or there must be a `backup`.
-pub(in crate::reconcile) async fn set_aside(
+pub(crate) async fn set_aside(
     site: &Site,
     node: &NodeName,
     lost: &BTreeSet<NodeName>,
@@ -272,7 +271,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Turns the node's etcd data into a one-member cluster. Refuses if etcd has a quorum again, or another member has
 /// newer data.
-pub(in crate::reconcile) async fn force_new_cluster(
+pub(crate) async fn force_new_cluster(
     site: &Site,
     node: &NodeName,
 ) -> Result<Survivor, ReconcileError> {

@@ -1,15 +1,16 @@
 //! Installs host nodes, and records every file that regent writes on one, so that removing the node reverts it.
 
-use crate::infra::node::NodeFile;
-use crate::infra::provider::{HostSettings, Installation};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::copy_peer;
-use crate::reconcile::failpoint::{self, Moment};
-use crate::reconcile::lookup::session;
-use crate::store::image::NodeImage;
+use regent_infra::node::NodeFile;
+use regent_infra::provider::{HostSettings, Installation};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+use regent_store::image::NodeImage;
+
+use crate::ReconcileError;
+use crate::actions::copy_peer;
+use crate::failpoint::{self, Moment};
+use crate::lookup::session;
 
 /// Installs the node on its server, or completes an interrupted installation. Returns false if it was complete.
 pub(super) async fn install(
@@ -48,7 +49,7 @@ fn pass_failpoint(node: &NodeName, step: &str) {
 }
 
 /// Writes files on a node of any kind. On a host node that regent installed, it records them first.
-pub(in crate::reconcile) async fn push(
+pub(crate) async fn push(
     site: &Site,
     name: &NodeName,
     files: &[NodeFile],

@@ -1,9 +1,10 @@
 //! What kubeadm's commands need in addition on a host node, whose server has its own kernel, resolver and files.
 
+use regent_infra::node::script_file;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
+
 use super::kubeadm::CONFIG;
-use crate::infra::node::script_file;
-use crate::plan::{NodeKind, NodePlan, Plan};
-use crate::reconcile::observe::state::kubeadm::all_files;
+use crate::observe::state::kubeadm::all_files;
 
 /// Holds the owner's files during a reset.
 const KEPT: &str = "/var/lib/regent/kept-during-reset.tar";

@@ -5,20 +5,20 @@ use std::fs::File;
 use std::io;
 
 use camino::Utf8Path;
+use regent_infra::node::{script_file, sending};
+use regent_infra::site::Site;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::ImageArchive;
+use regent_model::sha256::Sha256;
 
-use crate::fan_out::on_nodes;
-use crate::infra::node::{script_file, sending};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::ImageArchive;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::lookup::{holds, planned, session, silent};
-use crate::reconcile::observe::{ObserveTimeouts, look};
-use crate::reconcile::operations::upgrade;
-use crate::sha256::Sha256;
+use crate::ReconcileError;
+use crate::lookup::{holds, planned, session, silent};
+use crate::observe::{ObserveTimeouts, look};
+use crate::operations::upgrade;
 
 /// Loads the archives that the node does not have.
-pub(in crate::reconcile) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
+pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let timeouts = ObserveTimeouts::to_act(site.plan.driver);
     let seen = look::at(
         session(site, name)?,
@@ -42,15 +42,15 @@ pub(in crate::reconcile) async fn load(site: &Site, name: &NodeName) -> Result<(
 
 /// The result of [`import_everywhere`] on each node.
 #[derive(Debug, Default)]
-pub(crate) struct Imports {
-    pub(crate) done: Vec<NodeName>,
+pub struct Imports {
+    pub done: Vec<NodeName>,
     /// The nodes that do not answer.
-    pub(crate) silent: Vec<NodeName>,
-    pub(crate) failed: Vec<ReconcileError>,
+    pub silent: Vec<NodeName>,
+    pub failed: Vec<ReconcileError>,
 }
 
 /// Imports archives, in order, on every node that runs pods and answers.
-pub(crate) async fn import_everywhere(
+pub async fn import_everywhere(
     site: &Site,
     archives: &[ImageArchive],
 ) -> Result<Imports, ReconcileError> {
@@ -98,7 +98,7 @@ pub async fn give_image(
 }
 
 /// Imports the archive of one of regent's images on any node, unless the node has that image.
-pub(crate) async fn give_archive(
+pub async fn give_archive(
     site: &Site,
     name: &NodeName,
     reference: &str,
@@ -116,7 +116,7 @@ async fn has_image(site: &Site, name: &NodeName, reference: &str) -> Result<bool
 }
 
 /// Fails if an archive is missing or has changed, because a new node could then not get its images.
-pub(in crate::reconcile) fn check<'a>(
+pub(crate) fn check<'a>(
     archives: impl IntoIterator<Item = &'a ImageArchive>,
 ) -> Result<(), ReconcileError> {
     for archive in archives {
@@ -174,8 +174,9 @@ pub(super) async fn import(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::chain;
+
     use super::*;
-    use crate::event::chain;
 
     /// The archive may be next to `cluster.yaml`, so the error must not claim that it is missing.
     #[test]

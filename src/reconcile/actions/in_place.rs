@@ -11,34 +11,34 @@ mod runtime;
 pub(super) mod static_pods;
 mod trial;
 
-pub(in crate::reconcile) use cluster_images::prefers_registry;
-pub(in crate::reconcile) use runtime::runtime_refusals;
-pub(in crate::reconcile) use static_pods::static_pod_image;
-pub(in crate::reconcile) use trial::try_new_version;
+pub(crate) use cluster_images::prefers_registry;
+pub(crate) use runtime::runtime_refusals;
+pub(crate) use static_pods::static_pod_image;
+pub(crate) use trial::try_new_version;
 
 use std::time::Duration;
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::{NodeFile, ScriptFile, script_file};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::render::kubeadm::upgrade_arguments;
+use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_store::image::{self, NodeImage};
 use tokio::sync::Mutex;
 
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::node::{NodeFile, ScriptFile, script_file};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render::kubeadm::upgrade_arguments;
-use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::control_plane::{random_secrets, restored_config};
-use crate::reconcile::actions::kubeadm::{self, CONFIG};
-use crate::reconcile::actions::{drain, images, renew};
-use crate::reconcile::error::refuse;
-use crate::reconcile::lookup::{holds, kept, known, planned, session};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::operations::adopted::LENT;
-use crate::reconcile::operations::backup::BACK_UP_SOON;
-use crate::reconcile::operations::{adopted, upgrade};
-use crate::reconcile::{ReconcileError, Refusal, wait};
-use crate::store::image::{self, NodeImage};
+use crate::actions::control_plane::{random_secrets, restored_config};
+use crate::actions::kubeadm::{self, CONFIG};
+use crate::actions::{drain, images, renew};
+use crate::error::refuse;
+use crate::lookup::{holds, kept, known, planned, session};
+use crate::observe::observe_etcd;
+use crate::operations::adopted::LENT;
+use crate::operations::backup::BACK_UP_SOON;
+use crate::operations::{adopted, upgrade};
+use crate::{ReconcileError, Refusal, wait};
 
 /// The tools that must match the version of the node's data and cluster. Workers only use the first.
 const TOOLS: &[&str] = &["kubeadm", "kubectl", "etcdctl", "etcdutl"];
@@ -48,7 +48,7 @@ const NEW_KUBELET: &str = "/usr/bin/kubelet.new";
 
 /// Upgrades the node to the image's version. It is drained before its kubelet changes, as Kubernetes' version skew
 /// policy requires, and stays cordoned. An interrupted upgrade can be repeated: what is already new stays.
-pub(in crate::reconcile) async fn upgrade(
+pub(crate) async fn upgrade(
     site: &Site,
     kubernetes: &Kubernetes,
     image: &NodeImage,
@@ -142,7 +142,7 @@ async fn install_new_version(
 }
 
 /// Copies a binary from the node image to `path` on a node.
-pub(in crate::reconcile) async fn give(
+pub(crate) async fn give(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,

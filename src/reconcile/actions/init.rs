@@ -1,19 +1,20 @@
 //! Runs `kubeadm init` on the first control-plane node, or the phases that an interrupted one has left.
 
-use crate::clients::kubernetes::Kubernetes;
-use crate::config::CertificateMode;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::Plan;
-use crate::plan::render::kubeadm::JoinSecrets;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::site::Site;
+use regent_model::config::CertificateMode;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_model::plan::render::kubeadm::JoinSecrets;
+
+use crate::ReconcileError;
+use crate::actions::control_plane::{
     fetch_kubeconfig, init_config, is_initialized, join_secrets, random_secrets,
     refuse_second_cluster, require_kubeadm_files, restored_config,
 };
-use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
-use crate::reconcile::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
-use crate::reconcile::lookup::{holds, planned};
+use crate::actions::kubeadm::{self, CONFIG, Invocation};
+use crate::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
+use crate::lookup::{holds, planned};
 
 /// The phases that start the node's pods, and those that need the API.
 const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
@@ -32,10 +33,7 @@ const CLUSTER_PHASES: [&str; 8] = [
 const ETCD_CONFIG: &str = "/run/regent/founded.yaml";
 
 /// Initializes the cluster on the node, and returns the secrets with which other nodes join.
-pub(in crate::reconcile) async fn init(
-    site: &Site,
-    name: &NodeName,
-) -> Result<JoinSecrets, ReconcileError> {
+pub(crate) async fn init(site: &Site, name: &NodeName) -> Result<JoinSecrets, ReconcileError> {
     let (plan, node, secrets) = (&site.plan, planned(site, name)?, random_secrets()?);
     refuse_second_cluster(site, name).await?;
     external_etcd::copy_client_credentials(site, node).await?;
@@ -100,7 +98,7 @@ fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
     format!("init{skipped} --config {CONFIG}{uploaded} --skip-token-print")
 }
 
-/// See [`Founded::needless`](crate::clients::kubernetes::Founded::needless). Empty if the API does not answer.
+/// See [`Founded::needless`](regent_clients::kubernetes::Founded::needless). Empty if the API does not answer.
 async fn completed_phases(site: &Site) -> Vec<&'static str> {
     let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
         return Vec::new();

@@ -5,18 +5,18 @@ use std::fs::File;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, patiently};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::node_time;
+use regent_model::plan::render::addons::{LABEL, objects};
+use regent_model::plan::{Addon, Plan};
+use regent_model::sha256::Sha256;
 use serde_json::Value;
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, patiently};
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::node_time;
-use crate::plan::render::addons::{LABEL, objects};
-use crate::plan::{Addon, Plan};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::observe::addons::{describe, installed, pending, record, recorded};
-use crate::reconcile::{ReconcileError, Refusal, fingerprint};
-use crate::sha256::Sha256;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::observe::addons::{describe, installed, pending, record, recorded};
+use crate::{ReconcileError, Refusal, fingerprint};
 
 /// How long one request is retried. The namespace of an add-on that was just removed takes longest to go.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -25,10 +25,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Brings every add-on to the plan. The record lists an add-on for as long as any of its objects can exist, so an
 /// interrupted run can go on in either direction.
-pub(in crate::reconcile) async fn reconcile(
-    site: &Site,
-    kubernetes: &Kubernetes,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn reconcile(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let plan = &site.plan;
     let installed = patiently(API_RETRY_TIMEOUT, || installed(plan, kubernetes)).await?;
     let mut fingerprints = patiently(API_RETRY_TIMEOUT, || recorded(kubernetes)).await?;

@@ -4,18 +4,18 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use regent_infra::node::{KUBE_ENV, Output, quoted, script_file};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::config::yaml;
+use regent_model::name::NodeName;
 use serde_json::Value;
 
-use crate::config::yaml;
-use crate::infra::node::{KUBE_ENV, Output, quoted, script_file};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::etcd_data::WITHOUT_LOG;
-use crate::reconcile::actions::force_new_cluster::KEEP;
-use crate::reconcile::actions::shell;
-use crate::reconcile::lookup::{holds, known, session};
+use crate::ReconcileError;
+use crate::actions::etcd_data::WITHOUT_LOG;
+use crate::actions::force_new_cluster::KEEP;
+use crate::actions::shell;
+use crate::lookup::{holds, known, session};
 
 /// Limits a whole kubeadm run. kubeadm limits each of its own waits: 2 minutes for the control plane and for each etcd
 /// call, and 1 minute for the others (see `render::kubeadm`).
@@ -29,33 +29,30 @@ const LOG_TAIL_LINES: u32 = 25;
 const LOG_FILTER: &str = r#"-e 's/\x1b\[[0-9;]*m//g' -e '/^[A-Z0-9_]\+: /d' -e '/^\[\?{"/d'"#;
 
 /// A kubeadm command that changes the node.
-pub(in crate::reconcile) struct Invocation<'a> {
+pub(crate) struct Invocation<'a> {
     /// The command's name in messages, such as `kubeadm init`.
-    pub(in crate::reconcile) what: &'static str,
+    pub(crate) what: &'static str,
     /// The arguments after `kubeadm`, as shell text. The configuration file is at [`CONFIG`].
-    pub(in crate::reconcile) arguments: &'a str,
+    pub(crate) arguments: &'a str,
     /// Shell text that runs in the same unit if kubeadm succeeds, without `set -e`.
-    pub(in crate::reconcile) then: Option<&'a str>,
+    pub(crate) then: Option<&'a str>,
     /// The configuration file's text, which contains secrets.
-    pub(in crate::reconcile) config: String,
+    pub(crate) config: String,
     /// The address of the node's own API server, if kubelet is about to start it and wait for it.
-    pub(in crate::reconcile) api: Option<Ipv4Addr>,
+    pub(crate) api: Option<Ipv4Addr>,
 }
 
 /// kubeadm's configuration file. It is in `/run`, so its secrets do not survive a reboot.
-pub(in crate::reconcile) const CONFIG: &str = "/run/regent/kubeadm.yaml";
+pub(crate) const CONFIG: &str = "/run/regent/kubeadm.yaml";
 
 /// The shell command that writes a root-only file below `/run/regent`. The text appears in no process list.
-pub(in crate::reconcile) fn write(path: &str, text: &str) -> String {
+pub(crate) fn write(path: &str, text: &str) -> String {
     let text = quoted([text]);
     format!("(umask 077; [ -d /run/regent ] || mkdir /run/regent; printf %s {text} >{path})\n")
 }
 
 /// Edits each document of a kubeadm configuration file. One that becomes null is left out.
-pub(in crate::reconcile) fn edit_config(
-    file: &str,
-    edit: impl Fn(&mut Value),
-) -> Result<String, ReconcileError> {
+pub(crate) fn edit_config(file: &str, edit: impl Fn(&mut Value)) -> Result<String, ReconcileError> {
     let documents = yaml::documents(file).map_err(|error| {
         let line = error.line;
         ReconcileError::Mismatch(format!(
@@ -73,7 +70,7 @@ pub(in crate::reconcile) fn edit_config(
 }
 
 /// Runs kubeadm on the node and waits for it.
-pub(in crate::reconcile) async fn run(
+pub(crate) async fn run(
     site: &Site,
     node: &NodeName,
     run: Invocation<'_>,
@@ -82,7 +79,7 @@ pub(in crate::reconcile) async fn run(
 }
 
 /// Like [`run`], after the shell text `first`, in the same SSH command.
-pub(in crate::reconcile) async fn run_after(
+pub(crate) async fn run_after(
     site: &Site,
     node: &NodeName,
     first: &str,
@@ -114,7 +111,7 @@ pub(in crate::reconcile) async fn run_after(
 }
 
 /// Runs any shell text under `sh -eu` in kubeadm's unit: it continues if regent dies, and the next run waits for it.
-pub(in crate::reconcile) async fn outlive(
+pub(crate) async fn outlive(
     site: &Site,
     node: &NodeName,
     what: &'static str,
@@ -168,14 +165,14 @@ async fn check_status(
 }
 
 /// Waits for a kubeadm that an earlier run started.
-pub(in crate::reconcile) async fn wait(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+pub(crate) async fn wait(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let script = "while systemctl is-active -q regent-kubeadm; do sleep 0.2; done";
     run_long(site, node, script).await
 }
 
 /// The files that [`reset`] keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::reconcile) enum Spare {
+pub(crate) enum Spare {
     /// Nothing, because the cluster has everything elsewhere.
     Nothing,
     /// The cluster's CA. The reset is refused if the node's member has data.
@@ -184,7 +181,7 @@ pub(in crate::reconcile) enum Spare {
 
 /// Removes what an unfinished kubeadm left on the node: files, containers and its member's data. That member must
 /// already be out of etcd.
-pub(in crate::reconcile) async fn reset(
+pub(crate) async fn reset(
     site: &Site,
     node: &NodeName,
     spare: Spare,
@@ -212,20 +209,16 @@ pub(in crate::reconcile) async fn reset(
 }
 
 /// Shell text that sets `cut` to the names of truncated kubeconfigs, each between two spaces.
-pub(in crate::reconcile) const CUT_SHORT: &str = concat!(
+pub(crate) const CUT_SHORT: &str = concat!(
     "\n",
     include_str!("../scripts/find-truncated-kubeconfigs.sh")
 );
 
 /// Shell text that succeeds if the node has an etcd write-ahead log.
-pub(in crate::reconcile) const HAS_DATA: &str =
-    r#"set -- "$REGENT_ETCD_DATA"/member/wal/*.wal; [ -e "$1" ]"#;
+pub(crate) const HAS_DATA: &str = r#"set -- "$REGENT_ETCD_DATA"/member/wal/*.wal; [ -e "$1" ]"#;
 
 /// Whether the node has an etcd write-ahead log.
-pub(in crate::reconcile) async fn has_data(
-    site: &Site,
-    node: &NodeName,
-) -> Result<bool, ReconcileError> {
+pub(crate) async fn has_data(site: &Site, node: &NodeName) -> Result<bool, ReconcileError> {
     holds(site, node, HAS_DATA).await
 }
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::reconcile::actions::addons;
-use crate::reconcile::control_loop::recorded;
-use crate::reconcile::lookup::planned;
-use crate::reconcile::{ReconcileError, wait};
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+
+use crate::actions::addons;
+use crate::control_loop::recorded;
+use crate::lookup::planned;
+use crate::{ReconcileError, wait};
 
 /// CoreDNS rolls out node by node, each within seconds.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -17,7 +18,7 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Gives a Node its planned labels and taints, and removes those that only the previous plan had.
-pub(in crate::reconcile) async fn label(
+pub(crate) async fn label(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,

@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use camino::Utf8PathBuf;
 use futures::future::join_all;
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::{NodePlan, Plan};
 
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::{control_plane, shell};
-use crate::reconcile::lookup::{known, session};
-use crate::reconcile::observe::health;
-use crate::reconcile::observe::{ObserveTimeouts, look};
+use crate::ReconcileError;
+use crate::actions::{control_plane, shell};
+use crate::lookup::{known, session};
+use crate::observe::health;
+use crate::observe::{ObserveTimeouts, look};
 
 /// Shell text that defines `runs SERVICE...`, which succeeds if the services run with the files that are on disk now.
-pub(in crate::reconcile) const RUNS_AS_IT_IS: &str =
-    include_str!("../scripts/services-are-current.sh");
+pub(crate) const RUNS_AS_IT_IS: &str = include_str!("../scripts/services-are-current.sh");
 
 /// The script that validates haproxy's configuration, and starts or reloads the services whose files have changed.
 fn reload(plan: &Plan, node: &NodePlan) -> String {
@@ -43,7 +42,7 @@ fn reload(plan: &Plan, node: &NodePlan) -> String {
 const HAPROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an API request is retried while the load balancer catches up. haproxy sees a server come up within 2 s.
-pub(in crate::reconcile) const API_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const API_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns haproxy's server statistics on `node`, as CSV.
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {
@@ -97,10 +96,7 @@ pub async fn endpoint_holders(site: &Site) -> Vec<NodeName> {
 }
 
 /// Gives a load balancer the cluster's CA, and makes haproxy and keepalived run with the files on its disk.
-pub(in crate::reconcile) async fn balance(
-    site: &Site,
-    name: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn balance(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let ca = control_plane::read_ca(site).await?;
     let (node, session) = (known(site, name)?, session(site, name)?);
     session
@@ -121,7 +117,7 @@ const DRAIN_SECONDS: u8 = 10;
 /// Tells every load balancer to send no new connections to an API server that is about to stop. Until its health checks
 /// fail, that server would refuse them or answer that it is shutting down. An unreachable load balancer falls back on
 /// its health checks.
-pub(in crate::reconcile) async fn leave_out(site: &Site, server: &NodeName) {
+pub(crate) async fn leave_out(site: &Site, server: &NodeName) {
     let seconds = DRAIN_SECONDS.to_string();
     let drains = site.plan.load_balancers().filter_map(|node| {
         let arguments = [server.as_str(), Balancer::of(node).socket, &seconds];
@@ -134,10 +130,7 @@ pub(in crate::reconcile) async fn leave_out(site: &Site, server: &NodeName) {
 
 /// Stops the load balancer on a leaving node, so that another one takes the endpoint's address. An unreachable node has
 /// lost the address already.
-pub(in crate::reconcile) async fn hand_over(
-    site: &Site,
-    name: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     if let Some(node) = known(site, name).ok().filter(NodePlan::balances) {
         let balancer = Balancer::of(&node);
         let units = [balancer.keepalived, balancer.haproxy];

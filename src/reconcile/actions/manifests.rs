@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_infra::node::Node;
+use regent_infra::site::Site;
+use regent_model::config::yaml;
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use serde_json::Value;
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::config::yaml;
-use crate::infra::node::Node;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::reconcile::actions::control_plane;
-use crate::reconcile::lookup::session;
-use crate::reconcile::{ReconcileError, fingerprint};
+use crate::actions::control_plane;
+use crate::lookup::session;
+use crate::{ReconcileError, fingerprint};
 
 /// The ConfigMap in `kube-system` that records what was applied.
 const RECORD: &str = "regent";
@@ -33,7 +33,7 @@ const OBSERVE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns the recorded fingerprint if it is that of these manifests and none of their objects is missing.
-pub(in crate::reconcile) async fn applied(
+pub(crate) async fn applied(
     kubernetes: &Kubernetes,
     manifests: &[(String, String)],
 ) -> Result<Option<String>, KubernetesError> {
@@ -55,10 +55,7 @@ fn deletes_itself(object: &Value) -> bool {
 
 /// Applies the plan's manifests in order and records their fingerprint. Server-side apply makes a repeat change
 /// nothing. A file that needs a kind or a namespace from another file is retried.
-pub(in crate::reconcile) async fn apply(
-    site: &Site,
-    kubernetes: &Kubernetes,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn apply(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let fingerprint = fingerprint::of_manifests(&site.plan.manifests);
     let applied = kubernetes.config_value("kube-system", RECORD, KEY).await?;
     let manifests = match applied.as_ref() == Some(&fingerprint) {

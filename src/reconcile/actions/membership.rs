@@ -5,32 +5,31 @@ mod stream;
 
 use std::time::{Duration, Instant};
 
-use crate::clients::etcd;
-use crate::clients::kubernetes::{self, Kubernetes, patiently};
-use crate::event::chain;
-use crate::infra::node::script_file;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
-use crate::reconcile::actions::kubeadm::{self, Spare};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{control_plane, etcd_data, load_balancer};
-use crate::reconcile::lookup::{kept, known, leaving, planned, session};
-use crate::reconcile::observe::state::{Etcd, Stage};
-use crate::reconcile::observe::{
-    ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd,
-};
-use crate::reconcile::operations::{adopted, backup};
-use crate::reconcile::{ReconcileError, wait};
+use regent_clients::etcd;
+use regent_clients::kubernetes::{self, Kubernetes, patiently};
+use regent_infra::node::script_file;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
+
+use crate::actions::kubeadm::{self, Spare};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{control_plane, etcd_data, load_balancer};
+use crate::lookup::{kept, known, leaving, planned, session};
+use crate::observe::state::{Etcd, Stage};
+use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
+use crate::operations::{adopted, backup};
+use crate::{ReconcileError, wait};
 
 /// etcd refuses membership changes until all members have been connected for 5 s.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Removes the etcd member with this peer URL, if the others confirm now that they have a quorum without it. Does
 /// nothing if there is no such member.
-pub(in crate::reconcile) async fn remove_etcd_member(
+pub(crate) async fn remove_etcd_member(
     site: &Site,
     node: &NodeName,
     peer: &str,
@@ -40,7 +39,7 @@ pub(in crate::reconcile) async fn remove_etcd_member(
     let going = going.find(|node| etcd::peer_url(node.address) == *peer);
     let is_own = site.plan.has_generated(node) || site.lab.place().kind(node) == NodeKind::Host;
     if going.is_none() && !is_own && site.plan.hosts().next().is_some() {
-        crate::reconcile::operations::adopted::check_gone(site, node, peer).await?;
+        crate::operations::adopted::check_gone(site, node, peer).await?;
     }
     let began = Instant::now();
     loop {
@@ -102,10 +101,7 @@ async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError
 
 /// Removes what kubeadm left on a node. If that may include etcd data, a quorum of other members must confirm now that
 /// the node is no member. If etcd never ran there, the cluster's CA is kept.
-pub(in crate::reconcile) async fn reset(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn reset(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     if !plan.has_member() {
         if is_joining(site, plan).await? {
@@ -168,7 +164,7 @@ async fn check_etcd_does_not_need(
 }
 
 /// Removes a node that is no longer planned, with its disk, once it has left etcd and the API.
-pub(in crate::reconcile) async fn remove(
+pub(crate) async fn remove(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
     node: &NodeName,
@@ -231,7 +227,7 @@ const FINALIZER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Releases a Node's leases, deletes it, and then deletes its DaemonSet pods. A planned node's Node is deleted only
 /// while kubeadm has not started there.
-pub(in crate::reconcile) async fn delete_node(
+pub(crate) async fn delete_node(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -269,17 +265,14 @@ pub(in crate::reconcile) async fn delete_node(
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the node's kubelet, and with it its static pods.
-pub(in crate::reconcile) async fn start_kubelet(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn start_kubelet(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let script = script_file!("../scripts/start-kubelet.sh").plain();
     session(site, node)?.script(script).run().await?;
     Ok(())
 }
 
 /// Restarts the node's kubelet, which registers its Node only at startup, and waits until the Node exists.
-pub(in crate::reconcile) async fn register(
+pub(crate) async fn register(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -303,7 +296,7 @@ pub(in crate::reconcile) async fn register(
 
 /// Gives a Node kubeadm's control-plane labels and taint. Called only if the role label is missing, so a taint that a
 /// user has removed stays removed.
-pub(in crate::reconcile) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+pub(crate) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let on = control_plane::member(site).await?;
     let script =
         script_file!("../scripts/mark-control-plane-node.sh").with([node.as_str(), CONTROL_PLANE]);
@@ -313,10 +306,7 @@ pub(in crate::reconcile) async fn mark(site: &Site, node: &NodeName) -> Result<(
 
 /// Waits until etcd has a quorum and the members on these nodes answer. After a timeout, the next observation shows
 /// what is missing.
-pub(in crate::reconcile) async fn await_etcd(
-    site: &Site,
-    nodes: &[NodeName],
-) -> Result<(), ReconcileError> {
+pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> Result<(), ReconcileError> {
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
     let began = Instant::now();
     while node_time::since(began) < limit {
@@ -334,10 +324,7 @@ pub(in crate::reconcile) async fn await_etcd(
 }
 
 /// Waits until the API answers through the load balancer.
-pub(in crate::reconcile) async fn await_api(
-    site: &Site,
-    kubernetes: &Kubernetes,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn await_api(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let limit = Capabilities::of(&site.plan).timeouts.api_start;
     let began = Instant::now();
     loop {

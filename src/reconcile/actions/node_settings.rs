@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
-use crate::event::{abridged, chain};
-use crate::infra::lab::Record;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::serving;
-use crate::reconcile::lookup::planned;
-use crate::reconcile::{Outcome, ReconcileError, wait};
+use regent_clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
+use regent_infra::lab::Record;
+use regent_infra::site::Site;
+use regent_model::event::{abridged, chain};
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
+
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::serving;
+use crate::lookup::planned;
+use crate::{Outcome, ReconcileError, wait};
 
 /// The interval of checks for a joining node's Node. Pods can be scheduled there until its cordon and taints are back.
 const POLL: Duration = Duration::from_millis(100);
@@ -28,7 +29,7 @@ pub(super) const REGISTRATION: Duration = Duration::from_secs(30);
 const NAMED: usize = 10;
 
 /// Records the settings of a Node that is about to be deleted.
-pub(in crate::reconcile) async fn remember(
+pub(crate) async fn remember(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -38,7 +39,7 @@ pub(in crate::reconcile) async fn remember(
 }
 
 /// Records the settings of a Node before `kubeadm init` runs there again and puts back its default label and taint. Does nothing without an API.
-pub(in crate::reconcile) async fn remember_before_init(
+pub(crate) async fn remember_before_init(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
@@ -71,10 +72,7 @@ fn pending(site: &Site, node: &NodeName) -> Option<LabelsAndTaints> {
 }
 
 /// Records what a node copies from its peers, unless it has a predecessor. If the API does not answer, the node joins with kubeadm's defaults.
-pub(in crate::reconcile) async fn inherit(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn inherit(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     if pending(site, node).is_some() {
         return Ok(());
     }
@@ -133,11 +131,7 @@ fn of_container(site: &Site, node: &NodePlan) -> Option<LabelsAndTaints> {
 }
 
 /// Returns the labels and taints that a new node will have, as far as they decide which pods it runs.
-pub(in crate::reconcile) fn expected(
-    site: &Site,
-    nodes: &[NodeStatus],
-    node: &NodePlan,
-) -> LabelsAndTaints {
+pub(crate) fn expected(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> LabelsAndTaints {
     let mut settings = peers(site, nodes, node).inherited();
     settings.labels.extend(node.labels.clone());
     settings.labels.extend([
@@ -197,7 +191,7 @@ fn peers_in(record: &Record, wanted: &Plan, nodes: &[NodeStatus], node: &NodePla
 }
 
 /// Runs a node's `join`, and applies its recorded settings as soon as its Node exists. [`finish`] retries what fails here.
-pub(in crate::reconcile) async fn while_joining(
+pub(crate) async fn while_joining(
     site: &Site,
     node: &NodeName,
     join: impl Future<Output = Result<(), ReconcileError>>,
@@ -294,7 +288,7 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
 
 /// Applies all pending settings, reports what added nodes lack, and makes sure that kubelets serve. Nodes that are not Ready keep their entries
 /// for a later run.
-pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
+pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut registered = Vec::new();
     let (record, plan) = (site.lab.record(), site.plan.indexed());

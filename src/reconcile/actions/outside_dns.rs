@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::Plan;
 use serde_json::json;
 
 use super::addons::{self, COREDNS};
 use super::load_balancer::API_RETRY_TIMEOUT;
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::event::chain;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::plan::Plan;
-use crate::reconcile::{Outcome, ReconcileError, wait};
+use crate::{Outcome, ReconcileError, wait};
 
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Gives CoreDNS the Corefile for the plan's egress, and restarts it if that has changed since the `recorded` plan. By
 /// itself, CoreDNS would take up to two minutes to notice.
-pub(in crate::reconcile) async fn ensure(
+pub(crate) async fn ensure(
     site: &Site,
     recorded: Option<&Plan>,
 ) -> Result<Outcome, ReconcileError> {

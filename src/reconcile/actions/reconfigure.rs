@@ -11,22 +11,22 @@ mod restart;
 use std::collections::BTreeMap;
 
 use camino::Utf8Path;
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::config::yaml;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_store::image::NodeImage;
 use serde_json::{Value, json};
 
 use self::render::{Rendering, STAGING};
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::yaml;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::actions::encryption;
-use crate::reconcile::actions::in_place::{merge, programs, static_pods};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::lookup::{holds, planned, session};
-use crate::reconcile::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::store::image::NodeImage;
+use crate::actions::encryption;
+use crate::actions::in_place::{merge, programs, static_pods};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::lookup::{holds, planned, session};
+use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
+use crate::{ReconcileError, Refusal};
 
 const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
@@ -53,7 +53,7 @@ impl Changes {
 
 /// Brings a node from the settings that the lab has recorded for it to the planned ones. Restarts nothing if its files
 /// have them already. If a component does not come up, the node returns to its previous files.
-pub(in crate::reconcile) async fn reconfigure(
+pub(crate) async fn reconfigure(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,

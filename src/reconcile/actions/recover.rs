@@ -1,26 +1,26 @@
 //! Restores etcd from a backup when no node has its data.
 
 use camino::Utf8PathBuf;
+use regent_clients::etcd::peer_url;
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
 
-use crate::clients::etcd::peer_url;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::etcd_data::WITHOUT_LOG;
-use crate::reconcile::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
-use crate::reconcile::actions::{control_plane, kubeadm, shell};
-use crate::reconcile::lookup::{kept, planned, session};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::operations::adopted;
-use crate::reconcile::operations::backup::OpenedBackup;
+use crate::ReconcileError;
+use crate::actions::etcd_data::WITHOUT_LOG;
+use crate::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
+use crate::actions::{control_plane, kubeadm, shell};
+use crate::lookup::{kept, planned, session};
+use crate::observe::observe_etcd;
+use crate::operations::adopted;
+use crate::operations::backup::OpenedBackup;
 
 /// Where the snapshot is stored on the node until it is restored.
 const SNAPSHOT: &str = "/var/lib/regent/restore.db";
 
 /// Copies the cluster's keys to a node and restores the backup there as a one-member etcd. `Action::Restore` then
 /// recreates kubeadm's other files. Checks again first: every control-plane node must confirm that it has no etcd data.
-pub(in crate::reconcile) async fn recover(
+pub(crate) async fn recover(
     site: &Site,
     node: &NodeName,
     backup: &OpenedBackup,

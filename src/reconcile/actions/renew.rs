@@ -1,29 +1,30 @@
 //! Recreates kubeadm's files on a node: missing ones, expired certificates, and certificates that need more names.
 
-pub(in crate::reconcile) mod cross;
+pub(crate) mod cross;
 mod settings;
 
+use regent_clients::kubernetes::{self, Kubernetes};
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::name::NodeName;
+use regent_model::plan::render;
+use regent_model::plan::render::kubeadm::ASIDE;
+use regent_model::plan::{Layout, NodePlan, NodeRole};
+
 use self::settings::Settings;
-use crate::certificate;
-use crate::clients::kubernetes::{self, Kubernetes};
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render;
-use crate::plan::render::kubeadm::ASIDE;
-use crate::plan::{Layout, NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{
+use crate::ReconcileError;
+use crate::actions::control_plane::{
     ADMIN, fetch_kubeconfig, init_config, is_foreign, random_secrets, restored_config,
 };
-use crate::reconcile::actions::external_etcd::Origin;
-use crate::reconcile::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
-use crate::reconcile::actions::{copy_peer, etcd_data, external_etcd, membership, shell};
-use crate::reconcile::lookup::{holds, planned, session};
-use crate::reconcile::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
+use crate::actions::external_etcd::Origin;
+use crate::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
+use crate::actions::{copy_peer, etcd_data, external_etcd, membership, shell};
+use crate::lookup::{holds, planned, session};
+use crate::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
 /// The API server's serving certificate, in the certificate directory.
-pub(in crate::reconcile) const CERTIFICATE: &str = "apiserver.crt";
+pub(crate) const CERTIFICATE: &str = "apiserver.crt";
 
 /// Where [`install_script`] writes `certificates.sh` on a node.
 const SCRIPT: &str = "/run/regent/certificates.sh";
@@ -70,10 +71,7 @@ fn phase(file: &str) -> String {
 ///
 /// An existing static pod is kept: a joined node's manifest names its etcd peers, and a new one would restart etcd. The
 /// exception is a manifest that would bootstrap a new cluster if the data were lost.
-pub(in crate::reconcile) async fn restore(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn restore(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     let clear = remove_damaged_files(&site.plan.layout, plan);
     let left = session(site, node)?.script(clear).run().await?;
@@ -130,10 +128,7 @@ pub(in crate::reconcile) async fn restore(
 ///
 /// etcd reloads them on every handshake. The other static pods are killed and kubelet restarts them: after a graceful
 /// shutdown an API server holds its port for up to a minute, and its successor backs off longer and longer.
-pub(in crate::reconcile) async fn renew(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn renew(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     renew_all(site, node).await?;
     if planned(site, node)?.role != NodeRole::ControlPlane {
         return Ok(());
@@ -161,7 +156,7 @@ async fn renew_all(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
 }
 
 /// Renews a control-plane node's certificates during an in-place upgrade, as `kubeadm upgrade` does. The upgrade restarts the components.
-pub(in crate::reconcile) async fn for_upgrade(
+pub(crate) async fn for_upgrade(
     site: &Site,
     api: &Kubernetes,
     node: &NodeName,
@@ -181,10 +176,7 @@ pub(in crate::reconcile) async fn for_upgrade(
 }
 
 /// Renews the certificate in a node's `admin.conf`.
-pub(in crate::reconcile) async fn admin_kubeconfig(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn admin_kubeconfig(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let settings = Settings::read_or_default(site).await;
     run_renewal(site, node, "admin.conf", &settings, false).await
 }
@@ -213,10 +205,7 @@ async fn run_renewal(
 
 /// Issues an API server certificate with every planned name in [`ASIDE`], which must have the CA, and moves it over the
 /// old one. A host node keeps its old names too: clients may use names that `cluster.yaml` does not list.
-pub(in crate::reconcile) async fn certify(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let (mut plan, own) = (site.plan.clone(), planned(site, node)?);
     if own.kind().is_host() {
         let old = session(site, node)?

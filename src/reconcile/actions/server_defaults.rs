@@ -3,18 +3,18 @@
 //!
 //! A value that `cluster.yaml` sets stays, and so does everything in an adopted cluster.
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::node::script_file;
+use regent_model::config::Connect;
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 use serde_json::json;
 
 use super::dispatch::Reconciler;
 use super::load_balancer::API_RETRY_TIMEOUT;
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::Connect;
-use crate::infra::node::script_file;
-use crate::plan::{NodeKind, NodePlan, Plan};
-use crate::reconcile::control_loop::ReconcileTarget as _;
-use crate::reconcile::lookup::session;
-use crate::reconcile::observe::state::kubeadm::KUBELET;
-use crate::reconcile::{Action, Outcome, ReconcileError};
+use crate::control_loop::ReconcileTarget as _;
+use crate::lookup::session;
+use crate::observe::state::kubeadm::KUBELET;
+use crate::{Action, Outcome, ReconcileError};
 
 /// A lab's settings as kubeadm writes them, each with its key.
 const LAB_SETTINGS: [(&str, &str); 2] = [
@@ -26,7 +26,7 @@ const LAB_SETTINGS: [(&str, &str); 2] = [
 ];
 
 /// Applies the settings to a healthy cluster.
-pub(in crate::reconcile) async fn ensure(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
+pub(crate) async fn ensure(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
     let site = run.site;
     if site.plan.connect != Connect::Machines || site.lab.record().is_adopted() {
         return Ok(Outcome::Unchanged);
@@ -145,8 +145,9 @@ async fn write(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     /// Part of what kubeadm stores for a cluster of release 0.1.0.
     const RELEASED: &str = "cpuManagerReconcilePeriod: 0s

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::event::chain;
-use crate::fan_out;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::Plan;
-use crate::reconcile::{Outcome, ReconcileError};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::fan_out;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::Plan;
+
+use crate::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -36,7 +37,7 @@ struct Review {
 
 /// Approves the pending serving CSRs of the nodes that regent set up, then waits until their kubelets and those of the `new` nodes answer.
 /// A kubelet that does not answer is a warning: its node still runs pods.
-pub(in crate::reconcile) async fn ensure(
+pub(crate) async fn ensure(
     site: &Site,
     new: BTreeSet<NodeName>,
 ) -> Result<Outcome, ReconcileError> {

@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use crate::infra::fault;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::provider::{Boot, Capabilities, NodeMedia};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
-use crate::plan::render;
-use crate::plan::render::backup::TIMER;
-use crate::plan::render::libvirt::Accelerator;
-use crate::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
-use crate::reconcile::actions::host;
-use crate::reconcile::lookup::{known, planned, session, unknown_node};
-use crate::reconcile::{Outcome, ReconcileError, fingerprint};
-use crate::store::image::NodeImage;
+use regent_infra::fault;
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::provider::{Boot, Capabilities, NodeMedia};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
+use regent_model::plan::render;
+use regent_model::plan::render::backup::TIMER;
+use regent_model::plan::render::libvirt::Accelerator;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
+use regent_store::image::NodeImage;
+
+use crate::actions::host;
+use crate::lookup::{known, planned, session, unknown_node};
+use crate::{Outcome, ReconcileError, fingerprint};
 
 /// Three times a container's boot time on a busy host. A virtual machine with KVM also boots within it.
 const HUNG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,7 +37,7 @@ fn ssh_timeout(
 
 /// Creates and starts the node if needed, and waits for SSH. Waiting for a slow node that was already running is no
 /// change.
-pub(in crate::reconcile) async fn start(
+pub(crate) async fn start(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,
@@ -146,7 +147,7 @@ fn apply_backup_timer(node: &NodePlan) -> String {
 }
 
 /// Writes the node's planned files and makes them take effect.
-pub(in crate::reconcile) async fn configure(
+pub(crate) async fn configure(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,
@@ -173,9 +174,10 @@ pub(in crate::reconcile) async fn configure(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::Driver;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::Driver;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn systemd_reloads_only_for_files_that_may_be_units() {

@@ -1,18 +1,19 @@
 //! Adapts a cluster's restored data to its twin: removes what depends on the real servers, and replaces the encryption
 //! key for Secrets.
 
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::plan::derive::twin_name;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::operations::rotate::reencrypt;
-use crate::reconcile::{ReconcileError, defragment};
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::derive::twin_name;
+
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::operations::rotate::reencrypt;
+use crate::{ReconcileError, defragment};
 
 /// Removes the restored objects that would keep a lab unhealthy: the cluster's CNI plugin, which would replace the
 /// lab's; kube-proxy and kubeadm's configuration, which need binaries and files of the real servers; and Nodes that
 /// have other names in the twin. Labels and taints are kept.
-pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
+pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     patiently(API_RETRY_TIMEOUT, || kubernetes.forget_servers()).await?;
     for node in patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await? {

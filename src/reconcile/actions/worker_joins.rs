@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clients::kubernetes::{Kubernetes, NodeStatus};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::reconcile::actions::{addons, node_settings};
-use crate::reconcile::{Action, wait};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+
+use crate::actions::{addons, node_settings};
+use crate::{Action, wait};
 
 /// The interval of checks for the new Nodes. Their pods are checked half as often.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -2,10 +2,11 @@
 //!
 //! Lines contain node names, states, health checks and refusals. They never contain file contents or credentials.
 
-use crate::infra::provider::DomainState;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::observe::state::{ObservedState, Stage};
-use crate::reconcile::planner::Decision;
+use regent_infra::provider::DomainState;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
+use crate::observe::state::{ObservedState, Stage};
+use crate::planner::Decision;
 
 pub(super) fn round(number: usize, wanted: &Plan, observed: &ObservedState, decision: &Decision) {
     if !tracing::enabled!(tracing::Level::DEBUG) {

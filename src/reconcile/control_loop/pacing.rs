@@ -8,13 +8,13 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use futures::future::join_all;
+use regent_infra::provider::Capabilities;
+use regent_model::fan_out::NODES_AT_ONCE;
+use regent_model::node_time;
+use regent_model::plan::{NodeRole, Plan};
 use tokio::sync::{Semaphore, watch};
 
-use crate::fan_out::NODES_AT_ONCE;
-use crate::infra::provider::Capabilities;
-use crate::node_time;
-use crate::plan::{NodeRole, Plan};
-use crate::reconcile::Action;
+use crate::Action;
 
 /// The environment variable that sets [`Pace::busy_workers`].
 const VARIABLE: &str = "REGENT_WORKERS_AT_ONCE";
@@ -115,9 +115,10 @@ fn is_heavy(action: &Action) -> bool {
 mod tests {
     use std::cell::{Cell, RefCell};
 
+    use regent_model::config::Connect;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::Connect;
-    use crate::plan::derive::tests::planned;
 
     fn joins(plan: &Plan) -> Vec<Action> {
         let workers = plan.workers().map(|it| Action::JoinWorker(it.name.clone()));

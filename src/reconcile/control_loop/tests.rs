@@ -1,13 +1,14 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 
+use regent_model::config::Memory;
+use regent_model::fixture::planned;
+use regent_model::plan::NodeRole;
+
 use super::*;
-use crate::config::Memory;
-use crate::plan::NodeRole;
-use crate::plan::derive::tests::planned;
-use crate::reconcile::observe::state::Inside;
-use crate::reconcile::operations::upgrade::tests::of;
-use crate::reconcile::planner::after_up;
+use crate::observe::state::Inside;
+use crate::operations::upgrade::tests::of;
+use crate::planner::after_up;
 
 fn plan(workers: u8, memory: u64) -> Plan {
     planned(|spec| {
@@ -38,7 +39,7 @@ fn an_upgrade_can_be_rolled_back_until_it_is_recorded() {
 #[test]
 fn rollback_is_possible_until_an_upgrade_has_finished() {
     let (old, new) = (of("1.35"), of("1.36"));
-    let mut record = crate::infra::lab::tests::recorded(Some(&new), Some(&new));
+    let mut record = regent_infra::lab::fixture::recorded(Some(&new), Some(&new));
     assert_eq!(unreachable(&record, &old).len(), 1);
     record.operation.as_mut().unwrap().before = Some(old.clone());
     assert_eq!(unreachable(&record, &old), []);

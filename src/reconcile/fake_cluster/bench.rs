@@ -9,6 +9,18 @@ use std::sync::{Arc, Mutex};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use futures::future::try_join_all;
+use regent_infra::lab::fixture::{begun, kept};
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_infra::node::Node;
+use regent_infra::provider::{DomainState, Fault, Provider as _};
+use regent_infra::site::Site;
+use regent_model::config::{ClusterSpec, Driver, Endpoint};
+use regent_model::event::{Event, Events};
+use regent_model::name::NodeName;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_model::plan::{ImageArchive, NodePlan, Plan};
+use regent_store::Sha256;
+use regent_store::image::{NodeImage, archive_name, references};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,26 +28,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::power::{Anchor, SSH, power};
 use super::servers::{Component, certificates, serve};
 use super::truth::Truth;
-use crate::config::{ClusterSpec, Driver, Endpoint};
-use crate::event::{Event, Events};
-use crate::infra::lab::tests::{begun, kept};
-use crate::infra::lab::{Lab, LabPaths, Record};
-use crate::infra::node::Node;
-use crate::infra::provider::memory::Memory;
-use crate::infra::provider::{DomainState, Fault, Provider as _};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::derive::{self, ReferencedFiles};
-use crate::plan::{ImageArchive, NodePlan, Plan};
-use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::control_loop::ReconcileTarget as _;
-use crate::reconcile::observe::state::ObservedState;
-use crate::reconcile::{
+use crate::actions::dispatch::Reconciler;
+use crate::control_loop::ReconcileTarget as _;
+use crate::fake_cluster::provider::Memory;
+use crate::observe::state::ObservedState;
+use crate::{
     Action, OpenedBackup, Outcome, ReconcileError, ReconcileProgress, Refusal, Restored, UpOptions,
     planner, preview, replace, restore, up,
 };
-use crate::store::Sha256;
-use crate::store::image::{NodeImage, archive_name, references};
 
 /// A fake cluster's nodes. They outlive any regent run.
 pub(super) struct Bench {

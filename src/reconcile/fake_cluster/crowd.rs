@@ -10,17 +10,17 @@ use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::{Node, pool};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+use regent_testing::sshd::{Output, Shell, Sshd, Work};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 
 use super::bench::Bench;
-use crate::clients::kubernetes::Kubernetes;
-use crate::infra::node::sshd::{Shell, Sshd, Work};
-use crate::infra::node::{Node, Output, pool};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::actions::addons;
+use crate::actions::addons;
 
 /// A healthy cluster with many workers.
 pub(super) struct Crowd {
@@ -44,7 +44,7 @@ impl Crowd {
         let shell = replaying(site.nodes[&model.name].clone());
         let sshd = Sshd::serve(
             listener,
-            host,
+            &host.private,
             &secrets.client.public,
             shell,
             Arc::clone(&commands),
@@ -91,6 +91,11 @@ fn replaying(model: Node) -> Shell {
                 }
                 let run = model.script(String::from_utf8(script.clone()).unwrap());
                 let output = run.output().await.unwrap();
+                let output = Output {
+                    status: output.status,
+                    stdout: output.stdout,
+                    stderr: output.stderr,
+                };
                 outputs.insert(script, output.clone());
                 output
             }

@@ -2,11 +2,11 @@
 //!
 //! State is kept in the Node's object under keys that clients ignore, so it is deleted with the Node.
 
+use regent_model::name::NodeName;
+use regent_testing::serving;
 use serde_json::{Value, json};
 
 use super::truth::Truth;
-use crate::clients::kubernetes::serving_request;
-use crate::name::NodeName;
 
 /// The file in the shared directory that turns on `serverTLSBootstrap`. Its words are extra names that every kubelet requests.
 pub(super) const TLS_BOOTSTRAP: &str = "server-tls-bootstrap";
@@ -59,7 +59,7 @@ fn request(truth: &Truth, node: &NodeName) -> Value {
     let extra = truth.read_shared(TLS_BOOTSTRAP);
     let mut names = vec![node.as_str(), &address];
     names.extend(extra.split_whitespace());
-    let mut request = serving_request(node.as_str(), &names);
+    let mut request = serving::request(node.as_str(), &names);
     request["status"] = truth.object(&format!("/api/v1/nodes/{node}"))["csrStatus"].take();
     request
 }

@@ -8,11 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use camino::Utf8PathBuf;
+use regent_testing::sshd::Output;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{Mutex, watch};
-
-use crate::infra::node::Output;
 
 /// A node's shell. It exits when this is dropped, and commands that it has started keep running.
 pub(super) struct Login {

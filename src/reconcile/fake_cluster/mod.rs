@@ -7,6 +7,7 @@ mod kubelets;
 mod login;
 mod objects;
 mod power;
+mod provider;
 mod servers;
 mod tests;
 mod truth;

@@ -3,10 +3,10 @@
 use std::fs;
 use std::io::Write as _;
 
+use regent_model::name::NodeName;
 use serde_json::{Value, json};
 
 use super::truth::Truth;
-use crate::name::NodeName;
 
 /// The resources that are listed from what a test has set. They are empty by default.
 const LISTED: [&str; 7] = [

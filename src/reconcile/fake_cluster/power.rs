@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 use futures::FutureExt as _;
+use regent_infra::lab::{Lab, LabPaths};
+use regent_infra::node::{CLEAN_ENV, KUBE_ENV};
+use regent_model::config::UpgradeStrategy;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+use regent_model::program;
+use regent_testing::sshd::{Shell, Sshd, Work};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::login::Login;
 use super::truth::Truth;
-use crate::config::UpgradeStrategy;
-use crate::infra::lab::{Lab, LabPaths};
-use crate::infra::node::sshd::{Shell, Sshd, Work};
-use crate::infra::node::{CLEAN_ENV, KUBE_ENV};
-use crate::infra::provider::memory::Fate;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::program;
+use crate::fake_cluster::provider::Fate;
 
 /// An unprivileged port for the nodes' SSH servers.
 pub(super) const SSH: u16 = 2222;
@@ -97,7 +97,7 @@ pub(super) fn power(
         listener.set_nonblocking(true).unwrap();
         let sshd = Sshd::serve(
             TcpListener::from_std(listener).unwrap(),
-            &secrets.hosts[node],
+            &secrets.hosts[node].private,
             &secrets.client.public,
             shell(anchor, &disk, planned, truth.plan.layout.environment()),
             commands.clone(),
@@ -239,7 +239,7 @@ impl Anchor {
         let all: Vec<_> = all
             .map(|(name, text)| (programs.join(name), text))
             .collect();
-        program::make(&all);
+        regent_testing::write_scripts(&all);
         // The shared directories are assembled once, because each mount starts a process.
         let common = root.join("common");
         for directory in COMMON {

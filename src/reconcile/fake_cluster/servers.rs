@@ -17,6 +17,10 @@ use hyper_util::rt::TokioIo;
 use jiff::civil::date;
 use jiff::{Timestamp, ToSpan as _, Zoned};
 use rcgen::SanType;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_model::plan::render::kubeadm::sans;
+use regent_testing::authority::{Authority, acceptor};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
@@ -27,10 +31,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::kubelets;
 use super::objects::page;
 use super::truth::{Member, Truth};
-use crate::clients::kubernetes::authority::{Authority, acceptor};
-use crate::name::NodeName;
-use crate::plan::Plan;
-use crate::plan::render::kubeadm::sans;
 
 /// Writes what kubeadm would create: one CA, and one certificate that every component uses. Returns the servers' TLS
 /// acceptor.
@@ -57,7 +57,7 @@ pub(super) fn certificates(plan: &Plan, shared: &Utf8Path) -> TlsAcceptor {
         write(&format!("{name}.crt"), &authority.pem());
         write(&format!("{name}.key"), &authority.key());
     }
-    for name in crate::reconcile::observe::state::kubeadm::DERIVED {
+    for name in crate::observe::state::kubeadm::DERIVED {
         let name = name.trim_start_matches("pki/");
         match name.ends_with(".crt") {
             true => write(name, &leaf.certificate.pem()),

@@ -22,10 +22,10 @@ mod versions;
 
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
+use regent_infra::lab::Lab;
 
 use super::bench::Bench;
-use crate::infra::lab::Lab;
-use crate::reconcile::{Action, Outcome};
+use crate::{Action, Outcome};
 
 /// Runs a test on a small runtime, because tests share the CPUs.
 fn on_threads(test: impl AsyncFnOnce() + Send) {

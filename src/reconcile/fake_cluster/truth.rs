@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use camino::Utf8PathBuf;
+use regent_clients::etcd::peer_url;
+use regent_infra::provider::Boot;
+use regent_model::name::NodeName;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::render::kubeadm::encryption_keys;
+use regent_model::plan::{NodePlan, Plan};
 use serde_json::{Value, json};
 
-use crate::clients::etcd::peer_url;
-use crate::infra::provider::Boot;
-use crate::infra::provider::memory::Boots;
-use crate::name::NodeName;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::render::kubeadm::encryption_keys;
-use crate::plan::{NodePlan, Plan};
+use crate::fake_cluster::provider::Boots;
 
 /// A member of etcd.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_model::plan::render::addons::objects;
+use regent_model::plan::{Addon, Plan};
 use serde_json::{Value, json};
 
 use super::health::{join_problems, listed};
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::plan::render::addons::objects;
-use crate::plan::{Addon, Plan};
-use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::{InstalledAddon, ObservedState};
+use crate::fingerprint;
+use crate::observe::state::{InstalledAddon, ObservedState};
 
 /// The kinds that are read in every observation. Reading all objects would slow down `up`.
 const WATCHED: [&str; 6] = [
@@ -22,7 +22,7 @@ const WATCHED: [&str; 6] = [
 ];
 
 /// The ConfigMap that records the fingerprint of each installed add-on. It is empty while an add-on is changing.
-pub(in crate::reconcile) fn record(fingerprints: &BTreeMap<String, String>) -> Value {
+pub(crate) fn record(fingerprints: &BTreeMap<String, String>) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -32,7 +32,7 @@ pub(in crate::reconcile) fn record(fingerprints: &BTreeMap<String, String>) -> V
 }
 
 /// Reads the [`record`].
-pub(in crate::reconcile) async fn recorded(
+pub(crate) async fn recorded(
     kubernetes: &Kubernetes,
 ) -> Result<BTreeMap<String, String>, KubernetesError> {
     let stored = kubernetes.stored(&record(&BTreeMap::new())).await?;
@@ -41,7 +41,7 @@ pub(in crate::reconcile) async fn recorded(
 }
 
 /// Returns the installed add-ons by name.
-pub(in crate::reconcile) async fn installed(
+pub(crate) async fn installed(
     plan: &Plan,
     kubernetes: &Kubernetes,
 ) -> Result<BTreeMap<String, InstalledAddon>, KubernetesError> {
@@ -74,7 +74,7 @@ pub(in crate::reconcile) async fn installed(
 }
 
 /// Names an object as `KIND NAMESPACE/NAME`.
-pub(in crate::reconcile) fn describe(object: &Value) -> String {
+pub(crate) fn describe(object: &Value) -> String {
     let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
     let namespace = text("/metadata/namespace").map(|namespace| format!("{namespace}/"));
     format!(
@@ -109,10 +109,7 @@ fn is_ready(object: &Value) -> bool {
 }
 
 /// The add-ons to install, update or remove.
-pub(in crate::reconcile) fn pending(
-    plan: &Plan,
-    installed: &BTreeMap<String, InstalledAddon>,
-) -> Vec<Addon> {
+pub(crate) fn pending(plan: &Plan, installed: &BTreeMap<String, InstalledAddon>) -> Vec<Addon> {
     let differs = |addon: &Addon| {
         let found = installed.get(addon.name()).map(|it| &it.fingerprint);
         let planned = plan.has_addon(*addon);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use regent_clients::kubernetes::{self, Kubernetes, KubernetesError};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::node_time;
+
 use super::ObserveTimeouts;
-use crate::clients::kubernetes::{self, Kubernetes, KubernetesError};
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::node_time;
-use crate::reconcile::actions::manifests;
-use crate::reconcile::observe::state::{Api, ApiObservation, Kubeconfig};
+use crate::actions::manifests;
+use crate::observe::state::{Api, ApiObservation, Kubeconfig};
 
 /// How often, and at which interval, the admin's permissions are checked.
 const PERMISSION_CHECKS: u32 = 3;
@@ -46,7 +47,7 @@ pub(super) async fn observe(
 
 /// Whether the admin really lacks permissions. An API server that has just started briefly denies every request, and
 /// reports not ready. The load balancer may send the next request to another such server.
-pub(in crate::reconcile) async fn admin_lacks_permissions(kubernetes: &Kubernetes) -> bool {
+pub(crate) async fn admin_lacks_permissions(kubernetes: &Kubernetes) -> bool {
     for _ in 0..PERMISSION_CHECKS {
         let forbidden = kubernetes
             .nodes()

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-
-use crate::certificate::names_of;
-use crate::plan::NodeRole;
+use regent_model::certificate::names_of;
+use regent_model::plan::NodeRole;
 
 /// The fields of a certificate that regent uses.
 pub(super) struct Certificate {
@@ -77,9 +76,9 @@ const API_SERVER: &str = "CN=kube-apiserver";
 #[cfg(test)]
 mod tests {
     use rcgen::SanType;
+    use regent_testing::authority::Authority;
 
     use super::*;
-    use crate::clients::kubernetes::authority::Authority;
 
     #[test]
     fn an_api_server_certificate_lists_its_names() {
@@ -91,7 +90,7 @@ mod tests {
         let pem = Authority::new().leaf(names, None).certificate.pem();
         let mut read = certificates(&pem, NodeRole::ControlPlane).others;
         let wanted = BTreeSet::from(["demo-api", "198.18.0.11", "fd00::1"].map(str::to_owned));
-        assert_eq!(crate::certificate::names(pem.as_bytes()), wanted);
+        assert_eq!(regent_model::certificate::names(pem.as_bytes()), wanted);
         assert_eq!(read.pop().unwrap().sans, Some(wanted));
         assert!(read.is_empty());
     }

@@ -1,11 +1,12 @@
 //! Finds missing files and expired certificates on nodes, which the API cannot show. This is the pure part of `regent
 //! doctor --cluster` that needs SSH access.
 
-use crate::infra::host_checks::{Finding, doubtful, finding, fine, missing};
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::observe::state::NodeObservation;
-use crate::reconcile::observe::state::kubeadm::whole;
-use crate::reconcile::{Next, ObservedState, next};
+use regent_infra::host_checks::{Finding, doubtful, finding, fine, missing};
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::observe::state::NodeObservation;
+use crate::observe::state::kubeadm::whole;
+use crate::{Next, ObservedState, next};
 
 const SUBJECT: &str = "kubeadm's files";
 
@@ -66,10 +67,11 @@ fn fix(node: &NodePlan, next: &Next) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::Inside;
-    use crate::reconcile::planner::after_up;
+    use crate::Inside;
+    use crate::planner::after_up;
 
     #[test]
     fn a_missing_file_is_named_with_the_step_that_makes_it() {

@@ -7,21 +7,19 @@ mod etcd;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
 use serde::Serialize;
 
-use crate::clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
-use crate::event::chain;
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::addons;
-use crate::reconcile::observe::state::{
-    Api, ApiObservation, Inside, NodeObservation, ObservedState,
-};
-use crate::reconcile::observe::{ObserveTimeouts, observe};
+use crate::actions::addons;
+use crate::observe::state::{Api, ApiObservation, Inside, NodeObservation, ObservedState};
+use crate::observe::{ObserveTimeouts, observe};
 
-pub(in crate::reconcile) use etcd::reports_unhealthy_member;
+pub(crate) use etcd::reports_unhealthy_member;
 
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -36,7 +34,8 @@ pub struct Check {
 
 /// The health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CheckKind {
+#[doc(hidden)]
+pub enum CheckKind {
     Domains,
     LoadBalancer,
     Etcd,
@@ -73,7 +72,8 @@ impl CheckKind {
 
 impl Check {
     /// Whether this is the result of that check.
-    pub(crate) fn is(&self, kind: CheckKind) -> bool {
+    #[doc(hidden)]
+    pub fn is(&self, kind: CheckKind) -> bool {
         self.name == kind.name()
     }
 
@@ -116,7 +116,7 @@ fn changed(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
 }
 
 /// Runs every check on an observation.
-pub(in crate::reconcile) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
+pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
     let named = [
         (CheckKind::Domains, domains(plan, observed)),
         (CheckKind::LoadBalancer, balancer(plan, observed)),
@@ -217,7 +217,7 @@ fn balancer(plan: &Plan, observed: &ObservedState) -> Option<String> {
 }
 
 /// Parses haproxy's statistics, CSV with a header line, into each server's fields by name.
-pub(in crate::reconcile) fn statistics(csv: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
+pub(crate) fn statistics(csv: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
     let mut lines = csv.lines();
     let header = lines.next().unwrap_or_default().trim_start_matches("# ");
     lines.map(move |line| header.split(',').zip(line.split(',')).collect())
@@ -225,7 +225,7 @@ pub(in crate::reconcile) fn statistics(csv: &str) -> impl Iterator<Item = BTreeM
 
 /// The servers that haproxy reports as `UP` after a completed health check. At startup haproxy treats all servers as
 /// up, with the check status `INI`.
-pub(in crate::reconcile) fn servers(csv: &str) -> BTreeSet<NodeName> {
+pub(crate) fn servers(csv: &str) -> BTreeSet<NodeName> {
     let up = |server: BTreeMap<&str, &str>| {
         let up = server.get("status")?.starts_with("UP");
         // An asterisk marks a check in progress.

@@ -8,18 +8,18 @@ use std::time::Duration;
 use futures::stream::{self, FuturesUnordered};
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
+use regent_clients::etcd::Identity;
+use regent_clients::kubernetes;
+use regent_infra::node::{Node, NodeError, script_file};
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodePlan, NodeRole};
 use tokio::time::{Instant, timeout_at};
 
 use super::look::API_FLAG;
-use crate::certificate;
-use crate::clients::etcd::Identity;
-use crate::clients::kubernetes;
-use crate::infra::node::{Node, NodeError, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
+use crate::ReconcileError;
 
 /// The credentials found on one node.
 struct NodeCredentials {
@@ -32,7 +32,7 @@ struct NodeCredentials {
 ///
 /// # Errors
 /// If no reachable node of the cluster has them.
-pub(in crate::reconcile) async fn credentials(
+pub(crate) async fn credentials(
     site: &Site,
     time_limit: Duration,
 ) -> Result<Identity, ReconcileError> {
@@ -230,9 +230,9 @@ mod tests {
     use std::cell::Cell;
 
     use jiff::civil::date;
+    use regent_testing::authority::Authority;
 
     use super::*;
-    use crate::clients::kubernetes::authority::Authority;
 
     const AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
 

@@ -7,23 +7,23 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use regent_clients::kubernetes::is_loopback;
+use regent_infra::node::{Node, NodeError, script_file};
+use regent_model::certificate;
+use regent_model::event::chain;
+use regent_model::node_time;
+use regent_model::plan::render::backup::id_for;
+use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
 
 use super::ObserveTimeouts;
 use super::certificates::{Certificate, Certificates, certificates};
-use crate::certificate;
-use crate::clients::kubernetes::is_loopback;
-use crate::event::chain;
-use crate::infra::node::{Node, NodeError, script_file};
-use crate::node_time;
-use crate::plan::render::backup::id_for;
-use crate::plan::render::balancer::Balancer;
-use crate::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
-use crate::reconcile::actions::etcd_data::EXISTING;
-use crate::reconcile::actions::kubeadm::CUT_SHORT;
-use crate::reconcile::actions::load_balancer::RUNS_AS_IT_IS;
-use crate::reconcile::observe::health::servers;
-use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, KUBELET, all_files};
-use crate::reconcile::observe::state::{Backups, Kubeadm, NodeObservation};
+use crate::actions::etcd_data::EXISTING;
+use crate::actions::kubeadm::CUT_SHORT;
+use crate::actions::load_balancer::RUNS_AS_IT_IS;
+use crate::observe::health::servers;
+use crate::observe::state::kubeadm::{ETCD_CLIENT, KUBELET, all_files};
+use crate::observe::state::{Backups, Kubeadm, NodeObservation};
 
 /// The certificates to read, relative to the certificate directory. The CAs come first.
 const CERTIFICATES: [&str; 10] = [
@@ -43,7 +43,7 @@ const CERTIFICATES: [&str; 10] = [
 const OF_EXISTING_ETCD: [&str; 2] = ["etcd/ca.crt", "apiserver-etcd-client.crt"];
 
 /// Shell text that defines `api_flag NAME`, which prints a flag of the node's API server.
-pub(in crate::reconcile) const API_FLAG: &str = include_str!("../scripts/api-server-flags.sh");
+pub(crate) const API_FLAG: &str = include_str!("../scripts/api-server-flags.sh");
 
 /// Joins the scripts that apply to a node.
 fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
@@ -103,7 +103,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
 }
 
 /// Observes a node, or returns why it counts as unreachable.
-pub(in crate::reconcile) async fn at(
+pub(crate) async fn at(
     session: &Node,
     node: &NodePlan,
     plan: &Plan,

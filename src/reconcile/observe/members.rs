@@ -5,26 +5,26 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
+use regent_clients::etcd::{
+    self, Client, Consistency, EtcdError, KeyValue, MemberList, MemberStatus,
+};
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
 
 use super::ObserveTimeouts;
 use super::identity::{credentials, identity};
-use crate::clients::etcd::{
-    self, Client, Consistency, EtcdError, KeyValue, MemberList, MemberStatus,
-};
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::lookup::leaving;
-use crate::reconcile::observe::state::Etcd;
+use crate::ReconcileError;
+use crate::lookup::leaving;
+use crate::observe::state::Etcd;
 
 /// One member's answers: its status, its local member list, and the list from a quorum read.
-pub(in crate::reconcile) struct MemberAnswers {
-    pub(in crate::reconcile) node: NodeName,
-    pub(in crate::reconcile) status: Option<MemberStatus>,
-    pub(in crate::reconcile) own: Option<MemberList>,
-    pub(in crate::reconcile) agreed: Option<MemberList>,
+pub(crate) struct MemberAnswers {
+    pub(crate) node: NodeName,
+    pub(crate) status: Option<MemberStatus>,
+    pub(crate) own: Option<MemberList>,
+    pub(crate) agreed: Option<MemberList>,
 }
 
 /// The possible members' addresses: on planned nodes and on leaving ones.
@@ -57,10 +57,7 @@ pub(super) async fn observe(
 ///
 /// # Errors
 /// If no reachable node has a client certificate.
-pub(in crate::reconcile) async fn client(
-    site: &Site,
-    timeout: Duration,
-) -> Result<Client, ReconcileError> {
+pub(crate) async fn client(site: &Site, timeout: Duration) -> Result<Client, ReconcileError> {
     Ok(Client::new(&credentials(site, timeout).await?, timeout)?)
 }
 
@@ -68,7 +65,7 @@ pub(in crate::reconcile) async fn client(
 ///
 /// # Errors
 /// If no member answers.
-pub(in crate::reconcile) async fn below(
+pub(crate) async fn below(
     site: &Site,
     path: &str,
     limit: u64,
@@ -113,7 +110,7 @@ async fn pages(
 }
 
 /// Observes only etcd, skipping the members on the nodes `but`. Actions call this before they remove anything.
-pub(in crate::reconcile) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
+pub(crate) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
     let timeout = ObserveTimeouts::to_act(site.plan.driver).etcd;
     let mut asked = members(site);
     asked.retain(|(node, _)| !but.contains(&node));
@@ -207,7 +204,7 @@ impl MemberAnswers {
 /// Merges the answers. The cluster is the one that most members agree on, or on a tie the one with the most writes. If
 /// a member that it left out remembers the original cluster, that member's list counts, without a quorum. If there is
 /// no quorum at all, the most advanced member's list counts.
-pub(in crate::reconcile) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
+pub(crate) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
     let alike = |one: &MemberAnswers| {
         let all = answers.iter().filter(|other| other.agreed.is_some());
         all.filter(|other| !other.is_apart_from(one) && !one.is_apart_from(other))
@@ -251,8 +248,9 @@ const REBOOTSTRAPPED_CLUSTER: u64 = 0;
 
 #[cfg(test)]
 mod tests {
+    use regent_clients::etcd::Member;
+
     use super::*;
-    use crate::clients::etcd::Member;
 
     /// The answers of a member with this revision and these member IDs, with or without a quorum.
     fn answers(

@@ -1,8 +1,9 @@
 //! kube-proxy and CoreDNS are optional in an adopted cluster: its owner may have replaced them.
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::infra::site::Site;
-use crate::reconcile::observe::state::ApiObservation;
+use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_infra::site::Site;
+
+use crate::observe::state::ApiObservation;
 
 /// Takes the objects that the cluster is not meant to have off the list of missing ones.
 pub(super) async fn allow_absent(
@@ -55,11 +56,12 @@ impl ApiObservation {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::observe::health::checks;
-    use crate::reconcile::planner::after_up;
-    use crate::reconcile::{Api, next};
+    use crate::observe::health::checks;
+    use crate::planner::after_up;
+    use crate::{Api, next};
 
     #[test]
     fn a_cluster_without_kube_proxy_or_coredns_is_not_asked_for_them() {

@@ -1,21 +1,21 @@
-//! The observed state: the input of the [planner](crate::reconcile::planner::next) and of the health checks. A missing
+//! The observed state: the input of the [planner](crate::planner::next) and of the health checks. A missing
 //! answer is a value, so one unreachable node does not hide the others.
 
 mod etcd;
-pub(in crate::reconcile) mod kubeadm;
+pub(crate) mod kubeadm;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
 use camino::Utf8PathBuf;
 use jiff::{SignedDuration, Timestamp};
+use regent_clients::kubernetes::{KubeadmSettings, Lease, Named, NodeStatus, PodStatus, Rollout};
+use regent_infra::provider::DomainState;
+use regent_model::name::NodeName;
+use regent_model::plan::{ImageArchive, NodePlan, Plan, PlannedFile};
+use regent_model::sha256::Sha256;
 
-use crate::clients::kubernetes::{KubeadmSettings, Lease, Named, NodeStatus, PodStatus, Rollout};
-use crate::infra::provider::DomainState;
-use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodePlan, Plan, PlannedFile};
-use crate::reconcile::{Action, Check, CheckKind, fingerprint};
-use crate::sha256::Sha256;
+use crate::{Action, Check, CheckKind, fingerprint};
 
 pub use etcd::Etcd;
 pub use kubeadm::{Kubeadm, Stage};
@@ -71,12 +71,12 @@ pub struct ReconcileProgress {
 
 impl ReconcileProgress {
     /// Whether the node is declared lost, but could still come back with its data.
-    pub(in crate::reconcile) fn gives_up(&self, node: &NodeName) -> bool {
+    pub(crate) fn gives_up(&self, node: &NodeName) -> bool {
         self.lost.contains(node) && !self.set_aside.contains(node)
     }
 
     /// Records a successful action.
-    pub(in crate::reconcile) fn after(&mut self, action: &Action) {
+    pub(crate) fn after(&mut self, action: &Action) {
         match action {
             Action::Connectivity => self.connected = true,
             Action::AwaitEtcd(_) => self.waited = true,
@@ -175,13 +175,13 @@ pub struct Backups {
 
 impl NodeObservation {
     /// The expired certificates.
-    pub(in crate::reconcile) fn ended(&self) -> impl Iterator<Item = &(String, Timestamp)> {
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
         all.filter(|(_, end)| self.past.is_some_and(|past| *end <= past))
     }
 
     /// kubeadm's certificates that are valid but expire within a month. Kubelets renew their own.
-    pub(in crate::reconcile) fn ending(&self) -> impl Iterator<Item = &(String, Timestamp)> {
+    pub(crate) fn ending(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
         all.filter(|(subject, end)| {
             let own = subject.contains("system:node:");
@@ -190,7 +190,7 @@ impl NodeObservation {
     }
 
     /// Whether the node has its planned files, unchanged since `up` wrote them.
-    pub(in crate::reconcile) fn has_files_of(&self, node: &NodePlan) -> bool {
+    pub(crate) fn has_files_of(&self, node: &NodePlan) -> bool {
         let as_planned = |file: &PlannedFile| {
             let now = self.files.get(&file.path);
             now.is_none_or(|now| *now == Sha256::of(file.content.as_bytes()).to_string())
@@ -200,19 +200,19 @@ impl NodeObservation {
     }
 
     /// Marks the node as having its planned files.
-    pub(in crate::reconcile) fn configure(&mut self, node: Option<&NodePlan>) {
+    pub(crate) fn configure(&mut self, node: Option<&NodePlan>) {
         self.configured = node.map(fingerprint::of_node);
         self.files.clear();
     }
 
     /// Whether a time is in the past or within the next month.
-    pub(in crate::reconcile) fn is_soon(&self, moment: Timestamp) -> bool {
+    pub(crate) fn is_soon(&self, moment: Timestamp) -> bool {
         let month = self.past.and_then(|past| past.checked_add(MONTH).ok());
         month.is_some_and(|month| moment <= month)
     }
 
     /// Whether an archive was loaded and all its images are still present.
-    pub(in crate::reconcile) fn loaded(&self, archive: &ImageArchive) -> bool {
+    pub(crate) fn loaded(&self, archive: &ImageArchive) -> bool {
         let loaded = archive.versioned || self.archives.contains(&archive.sha256);
         loaded && archive.names.is_subset(&self.images)
     }
@@ -291,7 +291,7 @@ pub struct InstalledAddon {
 }
 
 impl InstalledAddon {
-    pub(in crate::reconcile) fn ready(fingerprint: String) -> Self {
+    pub(crate) fn ready(fingerprint: String) -> Self {
         let unready = Vec::new();
         Self {
             fingerprint,
@@ -342,13 +342,13 @@ impl ObservedState {
 
     /// Whether an adopted cluster's external etcd works although regent cannot query it, for example behind a firewall or
     /// with certificates for host names only. An API server is ready only while it can read from etcd.
-    pub(in crate::reconcile) fn etcd_answers_only_api_servers(&self, plan: &Plan) -> bool {
+    pub(crate) fn etcd_answers_only_api_servers(&self, plan: &Plan) -> bool {
         let is_owners = plan.existing_etcd.is_some() && plan.adopted().next().is_some();
         is_owners && self.etcd.members.is_none() && self.api.seen().is_some_and(|api| api.ready)
     }
 
     /// The Nodes by name; none if the API does not answer.
-    pub(in crate::reconcile) fn api_nodes(&self) -> HashMap<&str, &NodeStatus> {
+    pub(crate) fn api_nodes(&self) -> HashMap<&str, &NodeStatus> {
         let nodes = self.api.seen().map(|api| &*api.nodes);
         NodeStatus::by_name(nodes.unwrap_or_default())
     }

@@ -2,24 +2,25 @@
 
 use std::net::SocketAddrV4;
 
-use crate::clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodePlan, Plan};
-use crate::reconcile::actions::control_plane::is_foreign;
-use crate::reconcile::actions::endpoint_reachability::TRIES;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{control_plane, in_place, node_settings};
-use crate::reconcile::lookup::{known, session};
-use crate::reconcile::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{ImageArchive, NodePlan, Plan};
+
+use crate::actions::control_plane::is_foreign;
+use crate::actions::endpoint_reachability::TRIES;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{control_plane, in_place, node_settings};
+use crate::lookup::{known, session};
+use crate::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
 
 /// The directory for binaries that regent lends a node during a backup, a restore or an upgrade. `/run` may be mounted
 /// `noexec`.
-pub(in crate::reconcile) const LENT: &str = "/var/lib/regent/lent";
+pub(crate) const LENT: &str = "/var/lib/regent/lent";
 
 /// Copies statically linked binaries from the lab's image into [`LENT`] on a node. The caller removes them.
-pub(in crate::reconcile) async fn lend(
+pub(crate) async fn lend(
     site: &Site,
     node: &NodeName,
     programs: &[&str],
@@ -37,7 +38,7 @@ pub(in crate::reconcile) async fn lend(
 }
 
 /// An executable file in [`LENT`].
-pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
+pub(crate) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
     NodeFile {
         path: format!("{LENT}/{name}").into(),
         mode: 0o700,
@@ -46,7 +47,7 @@ pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
 }
 
 /// Makes `etcdutl` available to a script. A host node borrows it until the script exits.
-pub(in crate::reconcile) async fn with_etcdutl(
+pub(crate) async fn with_etcdutl(
     site: &Site,
     node: &NodeName,
     script: &str,
@@ -61,7 +62,7 @@ pub(in crate::reconcile) async fn with_etcdutl(
 }
 
 /// The refusal to recreate an adopted node.
-pub(in crate::reconcile) fn not_recreatable(node: &NodePlan) -> Refusal {
+pub(crate) fn not_recreatable(node: &NodePlan) -> Refusal {
     let NodePlan { name, address, .. } = node;
     Refusal {
         node: Some(name.clone()),
@@ -76,7 +77,7 @@ pub(in crate::reconcile) fn not_recreatable(node: &NodePlan) -> Refusal {
 }
 
 /// Refuses a plan that would put another node on an adopted node's server.
-pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     let taken = |node: &NodePlan| {
         let mut adopted = now.adopted();
         let other = adopted.find(|old| old.address == node.address && old.name != node.name);
@@ -124,7 +125,7 @@ pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
 
 /// Fails if an etcd member without a Node listens at its `peer` URL within ten tries: it may be joining, or be meant to
 /// have no Node. The check runs on another member's node, because a firewall may admit only members.
-pub(in crate::reconcile) async fn check_gone(
+pub(crate) async fn check_gone(
     site: &Site,
     member: &NodeName,
     peer: &str,
@@ -163,10 +164,7 @@ pub(in crate::reconcile) async fn check_gone(
 }
 
 /// True if a host node now has another cluster's CA. regent must not touch such a node.
-pub(in crate::reconcile) async fn is_elsewhere(
-    site: &Site,
-    node: &NodePlan,
-) -> Result<bool, ReconcileError> {
+pub(crate) async fn is_elsewhere(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     if !node.kind().is_host() {
         return Ok(false);
     }
@@ -178,7 +176,7 @@ pub(in crate::reconcile) async fn is_elsewhere(
 
 /// Finishes the restore of an adopted cluster on a new node. The node inherits the settings of the control-plane Nodes
 /// that are in the backup but not in the plan. Those Nodes are deleted, so that their pods can run elsewhere.
-pub(in crate::reconcile) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
+pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::member(site).await?;
     spare_proxy(site, &first).await?;
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
@@ -203,13 +201,11 @@ pub(in crate::reconcile) async fn finish_restore(site: &Site) -> Result<(), Reco
 
 /// True if the store's kube-proxy image works in this cluster. Upstream's always does. regent's build supports only
 /// nftables: in iptables mode, kubeadm's default, it exits at once and Services do not work on the node.
-pub(in crate::reconcile) async fn supports_preloaded_proxy(
-    site: &Site,
-) -> Result<bool, ReconcileError> {
+pub(crate) async fn supports_preloaded_proxy(site: &Site) -> Result<bool, ReconcileError> {
     // During an upgrade, nodes may be created from any of these.
     let mut sources: Vec<_> = site.lab.record().images().map(|it| it.source()).collect();
     sources.dedup();
-    if sources == [crate::config::Source::Upstream] {
+    if sources == [regent_model::config::Source::Upstream] {
         return Ok(true);
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
@@ -217,10 +213,7 @@ pub(in crate::reconcile) async fn supports_preloaded_proxy(
 }
 
 /// Removes regent's kube-proxy image from a node if it cannot work in this cluster, so that the node pulls upstream's.
-pub(in crate::reconcile) async fn spare_proxy(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
+pub(crate) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     // A host node of an adopted cluster has none of regent's builds.
     if !site.plan.may_be_somebodys() || !known(site, node)?.kind().has_regent_image() {
         return Ok(());
@@ -245,10 +238,11 @@ fn preloaded_proxy_images(mut references: Vec<String>, named: &[ImageArchive]) -
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::{ClusterSpec, Endpoint, Versions};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::{ClusterSpec, Endpoint, Versions};
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::operations::recreation;
+    use crate::operations::recreation;
 
     fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
         planned(|spec| {

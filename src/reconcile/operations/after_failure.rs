@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
-use crate::clients::kubernetes::{Kubernetes, Leaving, NodeStatus, patiently};
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::plan::Plan;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::observe::state::Etcd;
+use regent_clients::kubernetes::{Kubernetes, Leaving, NodeStatus, patiently};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::Plan;
+
+use crate::ReconcileError;
+use crate::observe::observe_etcd;
+use crate::observe::state::Etcd;
 
 /// The user is waiting for an error, so the API gets only a moment.
 const API_RETRY: Duration = Duration::from_secs(2);
 
 /// Passes on the result of an operation. After an error it first uncordons nodes and reports the cluster's state.
-pub(in crate::reconcile) async fn clean_up_on_error<T>(
+pub(crate) async fn clean_up_on_error<T>(
     site: &Site,
     result: Result<T, ReconcileError>,
 ) -> Result<T, ReconcileError> {

@@ -1,6 +1,6 @@
 //! Backups, which are made on a control-plane node and checked on this machine.
 
-pub(crate) mod assembled;
+pub mod assembled;
 mod opened;
 
 use std::time::Duration;
@@ -10,26 +10,26 @@ use serde::{Deserialize, Serialize};
 
 pub use opened::{BackupError, OpenedBackup};
 
-use crate::clients::kubernetes;
-use crate::event::chain;
-use crate::infra::node::Command;
-use crate::infra::site::Site;
-use crate::name::{ClusterName, NodeName};
-use crate::plan::render::backup::{prune, rejected, script_for};
-use crate::plan::{BackupPlan, NodePlan, Plan};
-use crate::reconcile::actions::control_plane;
-use crate::reconcile::lookup::{known, planned, session};
-use crate::reconcile::operations::adopted::{self, LENT};
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::sha256::Sha256;
+use regent_clients::kubernetes;
+use regent_infra::node::Command;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::render::backup::{prune, rejected, script_for};
+use regent_model::plan::{BackupPlan, NodePlan, Plan};
+use regent_model::sha256::Sha256;
+
+use crate::actions::control_plane;
+use crate::lookup::{known, planned, session};
+use crate::operations::adopted::{self, LENT};
+use crate::{ReconcileError, Refusal};
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Restarts the backup timer, which then makes a backup within two minutes. Used when older backups become useless.
 /// Adopted nodes have no timer.
-pub(in crate::reconcile) const BACK_UP_SOON: &str =
-    "systemctl try-restart regent-backup.timer || true\n";
+pub(crate) const BACK_UP_SOON: &str = "systemctl try-restart regent-backup.timer || true\n";
 
 /// The first line of every file that age encrypts (age-encryption.org/v1).
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
@@ -211,7 +211,7 @@ fn backup_nodes<'a>(
 }
 
 /// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
-pub(in crate::reconcile) async fn back_up_before_removal(site: &Site, node: &NodeName) {
+pub(crate) async fn back_up_before_removal(site: &Site, node: &NodeName) {
     // A host node's backups stay on its server.
     let keeps_them = known(site, node).is_ok_and(|it| it.kind().is_host());
     if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() || keeps_them {

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use regent_clients::etcd::{Client, client_address};
+use regent_infra::site::Site;
+use regent_model::event::{chain, mebibytes};
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
 use serde::Serialize;
 
-use crate::clients::etcd::{Client, client_address};
-use crate::event::{chain, mebibytes};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::observe::state::Etcd;
-use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
-use crate::reconcile::{ReconcileError, Refusal, wait};
+use crate::observe::state::Etcd;
+use crate::observe::{ObserveTimeouts, client, observe_etcd};
+use crate::{ReconcileError, Refusal, wait};
 
 /// A member rewrites its database at about 10 MB/s on a slow disk, and etcd advises against more than 8 GB.
 const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(900);
@@ -116,7 +116,7 @@ async fn defragment_member(
 }
 
 /// Waits until a member has reached the Raft index that the cluster had `before`. Returns the size of its database.
-pub(in crate::reconcile) async fn caught_up(
+pub(crate) async fn caught_up(
     client: &Client,
     node: &NodePlan,
     before: &Etcd,

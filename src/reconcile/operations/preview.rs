@@ -2,21 +2,21 @@
 
 use std::fmt;
 
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan, difference};
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan, difference};
-use crate::reconcile::actions::{dispatch, etcd_patch};
-use crate::reconcile::control_loop::{check_reachable, recorded};
-use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
-use crate::reconcile::operations::{reconfiguration, recreation, upgrade};
-use crate::reconcile::planner::{self, Refusal, next};
-use crate::reconcile::preflight::{self, Operation};
-use crate::reconcile::{Action, ReconcileError};
+use crate::actions::{dispatch, etcd_patch};
+use crate::control_loop::{check_reachable, recorded};
+use crate::observe::state::{ObservedState, ReconcileProgress};
+use crate::operations::{reconfiguration, recreation, upgrade};
+use crate::planner::{self, Refusal, next};
+use crate::preflight::{self, Operation};
+use crate::{Action, ReconcileError};
 
-/// The actions that [`up`](crate::reconcile::up()) would run, and its refusals.
+/// The actions that [`up`](crate::up()) would run, and its refusals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Preview {
     /// The foreseeable actions, round by round. The actions of one round run concurrently.
@@ -48,7 +48,7 @@ impl Preview {
     }
 
     /// The replacement of one node of a running cluster.
-    pub(in crate::reconcile) fn of_replacement(
+    pub(crate) fn of_replacement(
         plan: &Plan,
         node: &NodeName,
         mut observed: ObservedState,
@@ -116,7 +116,7 @@ impl Preview {
     }
 }
 
-/// Returns what [`up`](crate::reconcile::up()) would do for the `wanted` plan, starting with the progress in `run`.
+/// Returns what [`up`](crate::up()) would do for the `wanted` plan, starting with the progress in `run`.
 /// Observes the site's nodes, of which `wanted` may have more. Changes nothing.
 ///
 /// # Errors
@@ -210,13 +210,14 @@ fn words<S: Serializer>(refusals: &[Refusal], serializer: S) -> Result<S::Ok, S:
 
 #[cfg(test)]
 mod tests {
+    use regent_clients::kubernetes::KubeadmSettings;
+    use regent_model::config::{Memory, UpgradeStrategy};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::clients::kubernetes::KubeadmSettings;
-    use crate::config::{Memory, UpgradeStrategy};
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::Api;
-    use crate::reconcile::operations::upgrade::tests::of;
-    use crate::reconcile::planner::after_up;
+    use crate::Api;
+    use crate::operations::upgrade::tests::of;
+    use crate::planner::after_up;
 
     fn plan(workers: u8) -> Plan {
         planned(|spec| spec.workers.count = workers)

@@ -3,17 +3,18 @@
 //! The record's plan takes the new settings before any node does. Until a node is done, the record therefore lists every
 //! setting that it may have, so that an interrupted change can go on to any plan, also back to the first.
 
-use crate::infra::lab::Record;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{IndexedPlan, NodePlan, Plan};
-use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::control_loop::{ReconcileTarget, bring};
-use crate::reconcile::{Action, ReconcileError};
-use crate::store::image::NodeImage;
+use regent_infra::lab::Record;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{IndexedPlan, NodePlan, Plan};
+use regent_store::image::NodeImage;
+
+use crate::actions::dispatch::Reconciler;
+use crate::control_loop::{ReconcileTarget, bring};
+use crate::{Action, ReconcileError};
 
 /// Whether a node's settings in the `wanted` plan differ from those in the recorded one, and change in place.
-pub(in crate::reconcile) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: &NodePlan) -> bool {
+pub(crate) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: &NodePlan) -> bool {
     let recorded = now.node(&node.name).filter(|_| node.changes_in_place());
     recorded.is_some_and(|it| {
         it.secrets != node.secrets || now.settings_on(it) != wanted.settings_on(node)
@@ -21,7 +22,7 @@ pub(in crate::reconcile) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: 
 }
 
 /// The nodes whose settings have yet to change, in the plan's order.
-pub(in crate::reconcile) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
+pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
     let now = record.plan.as_ref().map(Plan::indexed);
     let is_pending = |node: &&NodePlan| {
         record.reconfiguring.contains_key(&node.name)
@@ -31,7 +32,7 @@ pub(in crate::reconcile) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Ve
 }
 
 /// Records the settings that the pending nodes have now. Must precede the first change of the recorded plan.
-pub(in crate::reconcile) fn begin(site: &Site) -> Result<(), ReconcileError> {
+pub(crate) fn begin(site: &Site) -> Result<(), ReconcileError> {
     let record = site.lab.record();
     for node in pending(&record, &site.plan) {
         let now = record.plan.as_ref();
@@ -46,7 +47,7 @@ pub(in crate::reconcile) fn begin(site: &Site) -> Result<(), ReconcileError> {
 }
 
 /// Gives a node the settings of the site's plan, and waits until the cluster is healthy.
-pub(in crate::reconcile) async fn reconfigure(
+pub(crate) async fn reconfigure(
     site: &Site,
     image: &NodeImage,
     node: &NodeName,
@@ -58,7 +59,7 @@ pub(in crate::reconcile) async fn reconfigure(
 }
 
 /// Adds the pending nodes to a preview's rounds. Settings change before the version does.
-pub(in crate::reconcile) fn foresee(record: &Record, wanted: &Plan, rounds: &mut Vec<Vec<Action>>) {
+pub(crate) fn foresee(record: &Record, wanted: &Plan, rounds: &mut Vec<Vec<Action>>) {
     let upgrades = |round: &Vec<Action>| matches!(round.first(), Some(Action::Upgrade(_)));
     let at = rounds.iter().position(upgrades).unwrap_or(rounds.len());
     let pending = pending(record, wanted).into_iter();

@@ -1,11 +1,12 @@
 //! The settings that are fixed when a node is created: memory, CPUs, kubeadm flags and patches, and Secret encryption.
 //! Changing one recreates the node, unless it [changes in place](super::reconfiguration).
 
-use crate::config::{Memory, SecretsCipher};
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::Refusal;
-use crate::reconcile::operations::reconfiguration;
+use regent_model::config::{Memory, SecretsCipher};
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
+use crate::Refusal;
+use crate::operations::reconfiguration;
 
 /// The settings with which a plan creates a node.
 fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
@@ -14,7 +15,7 @@ fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, Secre
 
 /// The existing nodes to recreate for other settings, in the wanted plan's order. A single load balancer is left
 /// out, because the API would be unreachable while it is recreated.
-pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
+pub(crate) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
     let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
     let recorded = recorded.map(Plan::indexed);
     let others = wanted.nodes.iter().filter(|node| {
@@ -28,7 +29,7 @@ pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Ve
 }
 
 /// The wanted plan, with the current creation settings for existing nodes.
-pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> Plan {
+pub(crate) fn with_current_settings(now: &Plan, wanted: &Plan) -> Plan {
     let (mut plan, now) = (wanted.clone(), &now.indexed());
     for node in &mut plan.nodes {
         match now.node(&node.name) {
@@ -64,7 +65,7 @@ fn keep_extra_files(wanted: &Plan, before: &NodePlan, node: &mut NodePlan) {
 }
 
 /// Gives these nodes their wanted settings in an intermediate plan.
-pub(in crate::reconcile) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&NodePlan]) {
+pub(crate) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&NodePlan]) {
     for node in &mut plan.nodes {
         if let Some(wanted) = wanted.iter().find(|wanted| wanted.name == node.name) {
             node.clone_from(wanted);
@@ -73,7 +74,7 @@ pub(in crate::reconcile) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&No
 }
 
 /// Refuses to recreate the only node that has the cluster's data or keys.
-pub(in crate::reconcile) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
+pub(crate) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
     let only = |role| {
         let mut nodes = wanted.nodes_with(role);
         let only = nodes.next().filter(|node| others.contains(&node.name));
@@ -100,8 +101,9 @@ pub(in crate::reconcile) fn only_copy(others: &[NodeName], wanted: &Plan) -> Opt
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned as plan;
+
     use super::*;
-    use crate::plan::derive::tests::planned as plan;
 
     #[test]
     fn node_with_changed_settings_is_recreated() {

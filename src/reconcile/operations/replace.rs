@@ -1,20 +1,21 @@
 //! Replaces a node with a new one of the same name.
 
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::dispatch::{self, Reconciler};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{etcd_patch, images};
-use crate::reconcile::control_loop::{Outcome, ReconcileTarget, bring, drive, recorded};
-use crate::reconcile::lookup::planned;
-use crate::reconcile::observe::state::ObservedState;
-use crate::reconcile::operations::after_failure::clean_up_on_error;
-use crate::reconcile::operations::{adopted, upgrade};
-use crate::reconcile::preflight::{self, Operation};
-use crate::reconcile::{Action, Preview, ReconcileError, Refusal};
-use crate::store::image::NodeImage;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_store::image::NodeImage;
+
+use crate::actions::dispatch::{self, Reconciler};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{etcd_patch, images};
+use crate::control_loop::{Outcome, ReconcileTarget, bring, drive, recorded};
+use crate::lookup::planned;
+use crate::observe::state::ObservedState;
+use crate::operations::after_failure::clean_up_on_error;
+use crate::operations::{adopted, upgrade};
+use crate::preflight::{self, Operation};
+use crate::{Action, Preview, ReconcileError, Refusal};
 
 /// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
 struct DuringRemoval<'a>(Reconciler<'a>);
@@ -60,7 +61,7 @@ pub async fn replace(
 }
 
 /// What [`replace`] would do and refuse. Changes nothing.
-pub(crate) async fn preview_replace(
+pub async fn preview_replace(
     site: &Site,
     image: &NodeImage,
     node: &NodeName,
@@ -105,7 +106,7 @@ fn check_replaceable(
 }
 
 /// Recreates nodes on the way to another plan. They leave and come back together.
-pub(in crate::reconcile) async fn recreate(
+pub(crate) async fn recreate(
     site: &Site,
     image: &NodeImage,
     nodes: &[NodeName],
@@ -155,7 +156,7 @@ async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
 
 /// Refuses if the image for new nodes is missing from the store. The servers of container nodes keep their own copy,
 /// which is the right one unless those nodes were created from `earlier` images.
-pub(in crate::reconcile) fn need(
+pub(crate) fn need(
     image: &NodeImage,
     plan: &Plan,
     earlier: &[NodeImage],
@@ -176,7 +177,7 @@ pub(in crate::reconcile) fn need(
 }
 
 /// Refuses to recreate an adopted node, or the only node of a role other than worker.
-pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
+pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
     if !node.kind().is_installed_by_regent() {
         return Some(adopted::not_recreatable(node));
     }
@@ -212,9 +213,10 @@ pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refu
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::Connect;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::Connect;
-    use crate::plan::derive::tests::planned;
 
     /// A cluster on servers can be restored even if the local store was cleared.
     #[test]

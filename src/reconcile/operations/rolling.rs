@@ -4,23 +4,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::clients::kubernetes::Kubernetes;
-use crate::infra::provider::{Boot, Capabilities};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{etcd_patch, in_place};
-use crate::reconcile::control_loop::{
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::provider::{Boot, Capabilities};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use regent_store::image::NodeImage;
+
+use crate::actions::dispatch::Reconciler;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{etcd_patch, in_place};
+use crate::control_loop::{
     Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,
 };
-use crate::reconcile::operations::after_failure::clean_up_on_error;
-use crate::reconcile::operations::replace::{self, recreate};
-use crate::reconcile::operations::{reconfiguration, recreation, rotate, upgrade};
-use crate::reconcile::preflight::{self, Operation};
-use crate::reconcile::{Action, ReconcileError, Refusal, lab_services};
-use crate::store::image::NodeImage;
+use crate::operations::after_failure::clean_up_on_error;
+use crate::operations::replace::{self, recreate};
+use crate::operations::{reconfiguration, recreation, rotate, upgrade};
+use crate::preflight::{self, Operation};
+use crate::{Action, ReconcileError, Refusal, lab_services};
 
 /// The losses and risks that the user accepts for one `up`.
 #[derive(Debug, Clone, Default)]
@@ -58,11 +59,7 @@ pub async fn up(
 }
 
 /// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
-pub(crate) async fn screen(
-    site: &Site,
-    wanted: &Plan,
-    options: &UpOptions,
-) -> Result<(), ReconcileError> {
+pub async fn screen(site: &Site, wanted: &Plan, options: &UpOptions) -> Result<(), ReconcileError> {
     let obstacles = obstacles(site, wanted, options).await;
     Box::pin(preflight::screen(
         site,
@@ -317,8 +314,9 @@ fn batches<'a>(nodes: impl Iterator<Item = &'a NodePlan>, workers: u8) -> Vec<Ve
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn only_workers_are_recreated_in_batches() {

@@ -10,22 +10,23 @@ mod token_lifetime;
 mod trust;
 
 pub use authorities::{Authorities, rotate_authorities};
-pub(in crate::reconcile) use restart::await_api_server;
+pub(crate) use restart::await_api_server;
 pub use secrets_key::{Rotated, rotate_secrets_key};
-pub(in crate::reconcile) use secrets_key::{reencrypt, seal};
-pub(crate) use service_account_key::rotate_service_account_key_with;
+pub(crate) use secrets_key::{reencrypt, seal};
+pub use service_account_key::rotate_service_account_key_with;
 pub use service_account_key::{Signed, rotate_service_account_key};
-pub(in crate::reconcile) use trust::trust;
+pub(crate) use trust::trust;
 
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::failpoint::{self, Moment};
-use crate::reconcile::lookup::session;
-use crate::reconcile::operations::adopted;
-use crate::reconcile::{ReconcileError, Refusal};
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::failpoint::{self, Moment};
+use crate::lookup::session;
+use crate::operations::adopted;
+use crate::{ReconcileError, Refusal};
 
 /// Returns the next list of key numbers for all control-plane nodes, given each node's list. The first key writes.
 ///

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use jiff::Timestamp;
+use regent_clients::etcd::MemberStatus;
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::config;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use serde::Serialize;
 
-use crate::clients::etcd::MemberStatus;
-use crate::clients::kubernetes::Kubernetes;
-use crate::config;
-use crate::event::chain;
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::addons;
-use crate::reconcile::observe::state::{NodeObservation, ObservedState};
-use crate::reconcile::observe::{ObserveTimeouts, observe};
-use crate::reconcile::{Check, ReconcileError};
+use crate::actions::addons;
+use crate::observe::state::{NodeObservation, ObservedState};
+use crate::observe::{ObserveTimeouts, observe};
+use crate::{Check, ReconcileError};
 
 /// The cluster at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -140,7 +140,7 @@ fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
     missing && answering > etcd.voters().count() / 2
 }
 
-pub(in crate::reconcile) fn of(plan: &Plan, observed: &ObservedState) -> Status {
+pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
     let (balanced, known) = (balanced(observed), observed.api_nodes());
     let nodes = plan.nodes.iter().map(|node| {
         let control_plane = node.role == NodeRole::ControlPlane;
@@ -276,11 +276,12 @@ fn member_role(status: Option<&MemberStatus>) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use regent_clients::kubernetes;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::clients::kubernetes;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::observe::state::{Api, Inside};
-    use crate::reconcile::planner::after_up;
+    use crate::observe::state::{Api, Inside};
+    use crate::planner::after_up;
 
     #[test]
     fn slow_etcd_is_observed_again_but_dead_etcd_is_not() {

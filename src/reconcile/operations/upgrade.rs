@@ -1,5 +1,5 @@
 //! Changes the Kubernetes version. Nodes are either recreated from the new image, which also renews kubelet, containerd
-//! and Debian, or upgraded [in place](crate::reconcile::actions::in_place).
+//! and Debian, or upgraded [in place](crate::actions::in_place).
 //!
 //! Until the record changes, the cluster has the old version and `cluster.yaml` may return to it. After that, new nodes
 //! get the new version, and the API shows which nodes are outdated. CoreDNS and kube-proxy are upgraded last, so new
@@ -7,31 +7,31 @@
 
 mod obstacles;
 
-pub(in crate::reconcile) use obstacles::{obstacles, obstacles_now};
+pub(crate) use obstacles::{obstacles, obstacles_now};
 
 use std::time::Duration;
 
 use camino::Utf8Path;
-
-use crate::clients::kubernetes::{
+use regent_clients::kubernetes::{
     KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, patiently,
 };
-use crate::config::{Architecture, KubernetesVersion};
-use crate::event::chain;
-use crate::fan_out::try_on_nodes;
-use crate::infra::lab::LockFile;
-use crate::infra::node::Command;
-use crate::infra::provider::{Boot, Capabilities};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{ImageArchive, NodePlan, Plan};
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::{addons, in_place, setup};
-use crate::reconcile::lookup::session;
-use crate::reconcile::{ReconcileError, Refusal, wait};
-use crate::store::Sha256;
-use crate::store::image::NodeImage;
+use regent_infra::lab::LockFile;
+use regent_infra::node::Command;
+use regent_infra::provider::{Boot, Capabilities};
+use regent_infra::site::Site;
+use regent_model::config::{Architecture, KubernetesVersion};
+use regent_model::event::chain;
+use regent_model::fan_out::try_on_nodes;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{ImageArchive, NodePlan, Plan};
+use regent_store::Sha256;
+use regent_store::image::NodeImage;
+
+use crate::actions::control_plane::ASK;
+use crate::actions::{addons, in_place, setup};
+use crate::lookup::session;
+use crate::{ReconcileError, Refusal, wait};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -39,24 +39,24 @@ const PAUSE: Duration = Duration::from_millis(500);
 const QUICK_REQUEST: Duration = Duration::from_secs(2);
 
 /// Records that the cluster now has the version of the site's plan.
-pub(in crate::reconcile) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
+pub(crate) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
     let lock_file = LockFile::of_store(image.root.parent().unwrap_or(&image.root))?;
     let version = site.plan.kubernetes;
     Ok(site.lab.upgraded(version, image, &lock_file)?)
 }
 
 /// True if nodes of version `now` are upgraded in place. kubeadm cannot downgrade, so a downgrade recreates nodes.
-pub(in crate::reconcile) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
+pub(crate) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
     wanted.upgrades_in_place() && now < wanted.kubernetes
 }
 
 /// True if an in-place upgrade merges the static pods with their owner's edits, instead of writing them from the plan.
-pub(in crate::reconcile) fn keeps_edits(plan: &Plan) -> bool {
+pub(crate) fn keeps_edits(plan: &Plan) -> bool {
     plan.may_be_somebodys() || plan.hosts().next().is_some()
 }
 
 /// Tells the user what to write if the cluster was upgraded without regent, beyond the `wanted` version.
-pub(in crate::reconcile) async fn warn_if_cluster_is_newer(site: &Site, wanted: &Plan) {
+pub(crate) async fn warn_if_cluster_is_newer(site: &Site, wanted: &Plan) {
     let record = site.lab.record();
     // During a rollback the cluster is newer too.
     if wanted.hosts().next().is_none() || record.plan.is_none() || record.is_upgraded_by(wanted) {
@@ -80,10 +80,7 @@ pub(in crate::reconcile) async fn warn_if_cluster_is_newer(site: &Site, wanted: 
 }
 
 /// The advice that brings `cluster.yaml` from the `planned` version to the `running` one.
-pub(in crate::reconcile) fn how_to_follow(
-    planned: KubernetesVersion,
-    running: KubernetesVersion,
-) -> String {
+pub(crate) fn how_to_follow(planned: KubernetesVersion, running: KubernetesVersion) -> String {
     match planned.leads_to(running) {
         true => format!("set `kubernetes: {running}` in cluster.yaml and run `regent up`"),
         false => format!(
@@ -93,7 +90,7 @@ pub(in crate::reconcile) fn how_to_follow(
 }
 
 /// Refuses a version change that would recreate the only control-plane node, or take down one of two etcd members.
-pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     if now.kubernetes == wanted.kubernetes {
         return None;
     }
@@ -138,7 +135,7 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
 
 /// The planned nodes whose Node has another version, in the plan's order: control-plane nodes first. A host node
 /// with a later version is left out.
-pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
+pub(crate) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     let version = wanted.kubernetes.tag();
     let nodes = NodeStatus::by_name(nodes);
     let is_outdated = |node: &&NodePlan| {
@@ -154,22 +151,19 @@ pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec
 
 /// The nodes that a version change has yet to recreate.
 #[derive(Debug, Default)]
-pub(in crate::reconcile) struct Left {
+pub(crate) struct Left {
     /// In the cluster, with another version.
-    pub(in crate::reconcile) outdated: Vec<NodeName>,
+    pub(crate) outdated: Vec<NodeName>,
     /// Nodes that have another version's image and have not joined, so that kubeadm would not find its images; or that
     /// have joined and are [stuck](is_stuck).
-    pub(in crate::reconcile) outside: Vec<NodeName>,
+    pub(crate) outside: Vec<NodeName>,
     /// Whether any Node has a later version than the plan.
-    pub(in crate::reconcile) back: bool,
+    pub(crate) back: bool,
 }
 
 /// Finds the nodes that are left, waiting up to `timeout` for the API. A node that is off and has no Node is started:
 /// with the wanted version on its disk, it registers again.
-pub(in crate::reconcile) async fn left(
-    site: &Site,
-    timeout: Duration,
-) -> Result<Left, ReconcileError> {
+pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, ReconcileError> {
     let record = site.lab.record();
     let Some(image) = record.image.filter(|_| !record.earlier.is_empty()) else {
         return Ok(Left::default());
@@ -208,7 +202,7 @@ pub(in crate::reconcile) async fn left(
 }
 
 /// True if a node's disk has another version than the plan's `image`, so that it could not join.
-pub(in crate::reconcile) async fn has_other_version(
+pub(crate) async fn has_other_version(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,
@@ -246,7 +240,7 @@ async fn version(program: Command) -> Option<KubernetesVersion> {
 
 /// The images of the add-ons that still have an earlier version; empty if the API does not answer within `timeout`. All
 /// requests are retried together, because any of them can fail while API servers restart.
-pub(in crate::reconcile) async fn images_of_addons(
+pub(crate) async fn images_of_addons(
     site: &Site,
     timeout: Duration,
 ) -> Result<Vec<ImageArchive>, ReconcileError> {
@@ -288,10 +282,7 @@ pub(in crate::reconcile) async fn images_of_addons(
 }
 
 /// Describes an archive in the store as an image for a node.
-pub(in crate::reconcile) fn archive(
-    path: &Utf8Path,
-    reference: &str,
-) -> Result<ImageArchive, ReconcileError> {
+pub(crate) fn archive(path: &Utf8Path, reference: &str) -> Result<ImageArchive, ReconcileError> {
     let read = std::fs::File::open(path).and_then(Sha256::of_all);
     let sha256 = read.map_err(|source| ReconcileError::Archive {
         path: path.to_owned(),
@@ -307,13 +298,14 @@ pub(in crate::reconcile) fn archive(
 }
 
 #[cfg(test)]
-pub(in crate::reconcile) mod tests {
+pub(crate) mod tests {
+    use regent_model::config::{UpgradeStrategy, Versions};
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::{UpgradeStrategy, Versions};
-    use crate::plan::derive::tests::planned;
 
     /// The plan of a cluster with this Kubernetes version.
-    pub(in crate::reconcile) fn of(kubernetes: &str) -> Plan {
+    pub(crate) fn of(kubernetes: &str) -> Plan {
         planned(|spec| spec.kubernetes = kubernetes.parse().unwrap())
     }
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{addressed, member};
-use crate::reconcile::lookup::session;
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::site::Site;
+
+use crate::ReconcileError;
+use crate::actions::control_plane::{addressed, member};
+use crate::lookup::session;
 
 /// The group that kubeadm binds to the role `cluster-admin`.
 pub const ADMINISTRATORS: &str = "kubeadm:cluster-admins";

@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use regent_clients::kubernetes::{HostNeed, Needed};
+use regent_infra::node::quoted;
+use regent_infra::os::{DEBIAN, Family};
+use regent_model::config::parse_flag;
 use serde_json::Value;
 
 use super::replica::Replica;
 use super::static_pods::words;
 use super::substitution::has_word;
 use super::{Gap, Pair};
-use crate::clients::kubernetes::{HostNeed, Needed};
-use crate::config::parse_flag;
-use crate::infra::node::quoted;
-use crate::infra::os::{DEBIAN, Family};
 
 /// Kernel limits that workloads depend on. `describe-server.sh` prints them.
 const LIMITS: [&str; 4] = [

@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use regent_clients::kubernetes::Needed;
+use regent_infra::node::{NodeFile, quoted};
+use regent_infra::site::Site;
+use regent_model::event::mebibytes;
+use regent_model::plan::{NodePlan, Plan};
 use serde_json::json;
 
 use super::comparison::{self, Requirement};
@@ -10,12 +15,7 @@ use super::facts::Facts;
 use super::files::{MAX_BYTES, MAX_FILES, PeerFile};
 use super::replica::Replica;
 use super::{Cluster, Gap, Pair, Server};
-use crate::clients::kubernetes::Needed;
-use crate::event::mebibytes;
-use crate::infra::node::{NodeFile, quoted};
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
+use crate::ReconcileError;
 
 /// The size up to which a copied file is searched for further paths and for host names.
 const SEARCHED: usize = 256 << 10;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use regent_model::config::yaml;
 use serde_json::Value;
-
-use crate::config::yaml;
 
 /// A server's facts and small files. It has no `Debug`, because the files may contain secrets.
 #[derive(Clone, Default)]

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::node::NodeFile;
+use regent_model::config::parse_flag;
+use regent_model::plan::{Layout, is_plain, is_written};
 use serde_json::Value;
 
 use super::facts::{items, text};
 use super::static_pods::container_words;
-use crate::config::parse_flag;
-use crate::infra::node::NodeFile;
-use crate::plan::{Layout, is_plain, is_written};
-use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
+use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// The most bytes and files that are copied from one path. A credential provider's binary has some 50 MB.
 pub(super) const MAX_BYTES: u64 = 64 << 20;
@@ -250,10 +250,10 @@ mod tests {
     use std::process::Command;
 
     use proptest::prelude::*;
+    use regent_infra::node::script_file;
     use serde_json::json;
 
     use super::*;
-    use crate::infra::node::script_file;
 
     /// Each volume is `HOST-PATH[:MOUNT-PATH][:ro]`.
     fn paths(flags: &[&str], volumes: &[&str]) -> Paths {

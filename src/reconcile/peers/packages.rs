@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use camino::Utf8PathBuf;
+use regent_infra::node::NodeFile;
+use regent_model::config::KubernetesVersion;
+use regent_model::name::NodeName;
 
 use super::Gap;
 use super::facts::Facts;
-use crate::config::KubernetesVersion;
-use crate::infra::node::NodeFile;
-use crate::name::NodeName;
 
 /// The packages in Kubernetes' repositories. The first two must have the cluster's version.
 const NAMES: [&str; 5] = [

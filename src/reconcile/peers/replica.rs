@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use ipnet::IpNet;
+use regent_infra::node::NodeFile;
+use regent_model::certificate;
+use regent_model::config::parse_flag;
+use regent_model::plan::{NodeRole, Plan};
 use serde_json::{Value, json};
 
 use super::containerd::{self, CERTS, Containerd};
@@ -14,10 +18,6 @@ use super::kubelet::Kubelet;
 use super::static_pods::{self, COMPONENTS, Versions, configured_flags, words};
 use super::substitution::{Substitution, has_word, is_own};
 use super::{Cluster, Gap, MANIFESTS, Pair, units};
-use crate::certificate;
-use crate::config::parse_flag;
-use crate::infra::node::NodeFile;
-use crate::plan::{NodeRole, Plan};
 
 /// The modules of kube-proxy's IPVS mode (`pkg/proxy/ipvs/README.md`), without that of its scheduler.
 const IPVS: [&str; 2] = ["ip_vs", "nf_conntrack"];

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use regent_model::config::parse_flag;
 use serde_json::{Value, json};
 
 use super::facts::{items, text};
-use crate::config::parse_flag;
 
 /// kubeadm's static pods, each with its section in the `ClusterConfiguration`.
 pub(crate) const COMPONENTS: [(&str, &str); 4] = [

@@ -1,5 +1,8 @@
 //! The decisions for one new server, from a peer's facts to the gaps.
 
+use regent_clients::kubernetes::{LabelsAndTaints, Workloads, volume_needs};
+use regent_model::config::{Install, MachineSpec};
+use regent_model::fixture::planned;
 use serde_json::json;
 
 use super::comparison::{self, Requirement};
@@ -7,9 +10,6 @@ use super::replica::Replica;
 use super::static_pods::tests::pod;
 use super::static_pods::words;
 use super::*;
-use crate::clients::kubernetes::{LabelsAndTaints, Workloads, volume_needs};
-use crate::config::{Install, MachineSpec};
-use crate::plan::derive::tests::planned;
 
 /// The adopted control-plane node `server1` at 192.0.2.11, and a new one, `server2`, at 192.0.2.12.
 fn plan() -> Plan {
@@ -249,7 +249,10 @@ fn case_cloud_nodes() {
 #[test]
 fn case_nfs_volume_is_named_before_a_join() {
     let volume = json!({ "kind": "PersistentVolume", "metadata": { "name": "data" }, "spec": { "nfs": { "server": "nas", "path": "/" } } });
-    let workloads = Workloads::of(std::slice::from_ref(&volume));
+    let workloads = Workloads::of(
+        vec![serde_json::from_value(volume.clone()).unwrap()],
+        Vec::new(),
+    );
     let gaps = |system: &str, taints: &[&str], peer_has| {
         let mut case = Case::new(&[], &[], &[]);
         case.own = Facts::of(&[system], &[]);
@@ -304,7 +307,9 @@ fn only_the_host_paths_that_nothing_creates_are_required() {
             &[("/dev/nvidia0", "CharDevice")],
         ),
     ];
-    let needs = Workloads::of(&sets).needs("server2", &LabelsAndTaints::default());
+    let sets = sets.map(|set| serde_json::from_value(set).unwrap());
+    let needs =
+        Workloads::of(Vec::new(), sets.into()).needs("server2", &LabelsAndTaints::default());
     let case = Case::new(&[], &[], &[]);
     let gaps = unmet(
         case.with(|pair, replica| comparison::of_workloads(pair, &replica, &needs)),

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use crate::name::NodeName;
-use crate::reconcile::control_loop::Outcome;
+use regent_model::name::NodeName;
+
+use crate::control_loop::Outcome;
 
 /// One step of `up`. Every action is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,7 +116,7 @@ macro_rules! names {
 
         /// The names of all actions.
         #[cfg(test)]
-        pub(in crate::reconcile) const NAMES: &[&str] = &[$($name),+];
+        pub(crate) const NAMES: &[&str] = &[$($name),+];
     };
 }
 
@@ -230,7 +231,7 @@ impl Action {
 
     /// Whether the action counts as a change. Some only wait for the cluster to recover by itself: a restarted kubelet,
     /// for example, reports its pods as not ready until it has probed them.
-    pub(in crate::reconcile) fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> Outcome {
         match self {
             Self::AwaitEtcd(_) | Self::AwaitApi | Self::Settle => Outcome::Unchanged,
             _ => Outcome::Changed,

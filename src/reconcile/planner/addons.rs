@@ -1,7 +1,7 @@
 //! The planner's rules for add-ons. Their work overlaps with kubeadm's, so that it adds little time to the first `up`.
 
 use super::{Action, Facts, Next};
-use crate::reconcile::observe::addons::pending;
+use crate::observe::addons::pending;
 
 /// Loads the add-on images that nodes lack.
 pub(super) fn load_images(facts: &Facts<'_>, next: &mut Next) {
@@ -31,12 +31,13 @@ pub(super) fn install_early(facts: &Facts<'_>, next: &mut Next) {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::PodNetwork;
+    use regent_model::fixture::planned;
+    use regent_model::plan::Plan;
+
     use super::super::{after_up, before_up, next, preview};
     use super::*;
-    use crate::config::PodNetwork;
-    use crate::plan::Plan;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::observe::state::ObservedState;
+    use crate::observe::state::ObservedState;
 
     fn rounds(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Vec<String> {
         let rounds = preview(wanted, recorded, observed).into_iter();

@@ -1,19 +1,20 @@
 //! Rules for adopted nodes. regent cannot recreate them, so it never resets them or runs `kubeadm init` there
 //! (condition 6).
 
+use regent_clients::etcd::Member;
+use regent_clients::kubernetes::NodeStatus;
+use regent_infra::provider::DomainState;
+use regent_model::config::Endpoint;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+
 use super::{Action, Facts, Next, Refusal, RefusalKind, ResetReason};
-use crate::clients::etcd::Member;
-use crate::clients::kubernetes::NodeStatus;
-use crate::config::Endpoint;
-use crate::infra::provider::DomainState;
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
-use crate::reconcile::observe::state::kubeadm::{STATIC_PODS, made_on};
-use crate::reconcile::observe::state::{Kubeadm, ObservedState};
+use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
+use crate::observe::state::{Kubeadm, ObservedState};
 
 /// The state before the first `up`: empty, or the adopted cluster. If regent adds the load balancers, that cluster's
 /// endpoint is still a single node's address.
-pub(in crate::reconcile) fn before_up(wanted: &Plan) -> ObservedState {
+pub(crate) fn before_up(wanted: &Plan) -> ObservedState {
     let mut observed = ObservedState::default();
     let Some(first) = wanted
         .control_plane()
@@ -110,15 +111,16 @@ pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &M
 
 #[cfg(test)]
 mod tests {
+    use regent_clients::kubernetes::KubeadmSettings;
+    use regent_model::config::{BalancerNodes, ClusterSpec, PodNetwork, Versions};
+    use regent_model::plan::ExistingEtcd;
+
     use super::*;
-    use crate::clients::kubernetes::KubeadmSettings;
-    use crate::config::{BalancerNodes, ClusterSpec, PodNetwork, Versions};
-    use crate::plan::ExistingEtcd;
-    use crate::reconcile::observe::state::Api;
-    use crate::reconcile::planner::fixture::{
+    use crate::observe::state::Api;
+    use crate::planner::fixture::{
         blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with,
     };
-    use crate::reconcile::planner::{next, steps};
+    use crate::planner::{next, steps};
 
     /// A healthy cluster with one adopted node.
     fn adopted(node: &str) -> (Plan, ObservedState) {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::{Action, Facts, Next, RefusalKind, leave};
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::observe::state::{NodeObservation, Stage};
+use crate::observe::state::{NodeObservation, Stage};
 
 impl<'a> Facts<'a> {
     /// The fingerprints of the CAs that nodes have, or that load balancers trust.

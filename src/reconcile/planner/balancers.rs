@@ -32,11 +32,12 @@ pub(super) fn balance(facts: &Facts<'_>, ca: &str, next: &mut Next) {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::BalancerNodes;
-    use crate::plan::Plan;
-    use crate::reconcile::observe::state::ObservedState;
-    use crate::reconcile::planner::fixture::{assert_snapshot, change, plan_with};
-    use crate::reconcile::planner::{after_up, preview};
+    use regent_model::config::BalancerNodes;
+    use regent_model::plan::Plan;
+
+    use crate::observe::state::ObservedState;
+    use crate::planner::fixture::{assert_snapshot, change, plan_with};
+    use crate::planner::{after_up, preview};
 
     /// A plan with load balancers on the control-plane nodes, and one worker.
     fn balancing(control_plane: u8) -> Plan {

@@ -1,13 +1,14 @@
 //! Rules that protect etcd's data: what may be done to a node with a member, and in which order. They keep the
 //! [planner's](super) safety conditions 1 to 4.
 
+use regent_clients::etcd::Member;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::{
     Action, Facts, Next, RefusalKind, ResetReason, adopted, external, leave, lost, quorum,
 };
-use crate::clients::etcd::Member;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::observe::state::{NodeObservation, Stage};
+use crate::observe::state::{NodeObservation, Stage};
 
 /// Repairs etcd's members and their nodes before any node joins.
 pub(super) fn repair_members(facts: &Facts<'_>, next: &mut Next) {

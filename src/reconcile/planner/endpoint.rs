@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use regent_clients::kubernetes::server;
+use regent_model::config::Endpoint;
+use regent_model::plan::render::kubeadm::sans;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
 use super::{Action, Facts, Next, Refusal, RefusalKind};
-use crate::clients::kubernetes::server;
-use crate::config::Endpoint;
-use crate::plan::render::kubeadm::sans;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::observe::state::Stage;
+use crate::observe::state::Stage;
 
 /// Refuses a return to a single node's address once etcd has a second member: clients may depend on the other node.
 pub(super) fn refuse_removal(facts: &Facts<'_>, next: &mut Next) {
@@ -176,10 +177,11 @@ pub(super) fn certificate_names(plan: &Plan) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::ClusterSpec;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::ClusterSpec;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::planner::steps;
+    use crate::planner::steps;
 
     fn external(spec: &mut ClusterSpec) {
         spec.load_balancer.external = "192.0.2.9".parse().ok();

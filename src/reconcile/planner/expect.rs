@@ -3,23 +3,24 @@
 
 use std::collections::HashSet;
 
+use regent_clients::etcd::{self, Member, MemberStatus};
+use regent_clients::kubernetes::{KubeadmSettings, Leaving, Named, NodeStatus, server};
+use regent_infra::provider::DomainState;
+use regent_model::name::NodeName;
+use regent_model::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
+
 use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
-use crate::clients::etcd::{self, Member, MemberStatus};
-use crate::clients::kubernetes::{KubeadmSettings, Leaving, Named, NodeStatus, server};
-use crate::infra::provider::DomainState;
-use crate::name::NodeName;
-use crate::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::addons;
-use crate::reconcile::observe::state::kubeadm::{KEYS, whole};
-use crate::reconcile::observe::state::{
+use crate::actions::addons;
+use crate::observe::state::kubeadm::{KEYS, whole};
+use crate::observe::state::{
     Api, ApiObservation, Inside, InstalledAddon, Kubeconfig, NodeObservation, ObservedState, Stage,
 };
-use crate::reconcile::{Check, control_loop, fingerprint};
+use crate::{Check, control_loop, fingerprint};
 
 /// The actions that `up` would run from this state, round by round, if each succeeds. Use [`next`](super::next) for
 /// refusals.
-pub(in crate::reconcile) fn preview(
+pub(crate) fn preview(
     wanted: &Plan,
     recorded: Option<&Plan>,
     observed: &ObservedState,
@@ -28,7 +29,7 @@ pub(in crate::reconcile) fn preview(
 }
 
 /// Like [`preview`], but also advances the state to the predicted result.
-pub(in crate::reconcile) fn foresee(
+pub(crate) fn foresee(
     wanted: &Plan,
     recorded: Option<&Plan>,
     observed: &mut ObservedState,
@@ -58,7 +59,7 @@ pub fn steps(wanted: &Plan) -> Vec<Action> {
 
 /// The predicted state after `up` has applied the plan.
 #[cfg(test)]
-pub(in crate::reconcile) fn after_up(wanted: &Plan) -> ObservedState {
+pub(crate) fn after_up(wanted: &Plan) -> ObservedState {
     let mut observed = before_up(wanted);
     foresee(wanted, None, &mut observed);
     observed
@@ -469,8 +470,9 @@ impl ObservedState {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn starting_a_silent_control_plane_foresees_no_reset() {

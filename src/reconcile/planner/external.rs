@@ -1,9 +1,10 @@
 //! Rules for an external etcd, which is set up before the control plane. Control-plane nodes then hold no etcd data, so
 //! a lost one is recreated as long as another has the cluster's keys.
 
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::{Action, Facts, Next, RefusalKind, ResetReason, control_plane, leave, lost};
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::observe::state::Stage;
+use crate::observe::state::Stage;
 
 /// Waits for an existing etcd's quorum. regent never changes that etcd, and does nothing without it.
 pub(super) fn await_existing(facts: &Facts<'_>, next: &mut Next) {

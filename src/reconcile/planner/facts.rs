@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 
-use crate::clients::kubernetes::NodeStatus;
-use crate::name::NodeName;
-use crate::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
-use crate::reconcile::observe::state::{Kubeconfig, NodeObservation, ObservedState, Stage};
+use regent_clients::kubernetes::NodeStatus;
+use regent_model::name::NodeName;
+use regent_model::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
+
+use crate::observe::state::{Kubeconfig, NodeObservation, ObservedState, Stage};
 
 /// The desired, recorded and observed state.
 pub(super) struct Facts<'a> {

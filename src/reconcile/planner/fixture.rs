@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use regent_clients::etcd;
+use regent_model::config::{ClusterSpec, Driver};
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_model::plan::derive::{self, ReferencedFiles};
+
 use super::{Action, Next, after_up, next, preview};
-use crate::clients::etcd;
-use crate::config::{ClusterSpec, Driver};
-use crate::name::NodeName;
-use crate::plan::Plan;
-use crate::plan::derive::{self, ReferencedFiles};
-use crate::reconcile::observe::state::{Api, Inside, NodeObservation, ObservedState};
+use crate::observe::state::{Api, Inside, NodeObservation, ObservedState};
 
 pub(super) fn planned(control_plane: u8, workers: u8) -> Plan {
     plan_with_etcd(0, control_plane, workers)
@@ -134,7 +135,7 @@ pub(super) fn assert_snapshot(name: &str, rounds: &[Vec<Action>]) {
         let _ = writeln!(text, "{:2}. {}", number + 1, actions.join(", "));
     }
     let mut settings = insta::Settings::clone_current();
-    settings.set_snapshot_path(concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"));
+    settings.set_snapshot_path(concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"));
     settings.set_prepend_module_to_snapshot(false);
     settings.bind(|| insta::assert_snapshot!(name, text));
 }

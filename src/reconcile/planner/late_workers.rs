@@ -3,10 +3,11 @@
 //! The first workers boot with the control plane, so the connectivity check covers every role. The others are copies of
 //! the same image on the same bridge.
 
+use regent_infra::provider::DomainState;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole};
+
 use super::{Action, Facts, Next};
-use crate::infra::provider::DomainState;
-use crate::plan::{NodeKind, NodePlan, NodeRole};
-use crate::reconcile::observe::state::Kubeconfig;
+use crate::observe::state::Kubeconfig;
 
 /// The number of workers that boot with the control plane.
 const EARLY_WORKERS: u8 = 2;
@@ -41,10 +42,11 @@ pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::Plan;
-    use crate::reconcile::observe::state::ObservedState;
-    use crate::reconcile::planner::fixture::{name, planned};
-    use crate::reconcile::planner::{Action, next, preview};
+    use regent_model::plan::Plan;
+
+    use crate::observe::state::ObservedState;
+    use crate::planner::fixture::{name, planned};
+    use crate::planner::{Action, next, preview};
 
     fn rounds(plan: &Plan) -> Vec<String> {
         let rounds = preview(plan, None, &ObservedState::default()).into_iter();

@@ -1,12 +1,13 @@
 //! Removes nodes that are no longer in `cluster.yaml`, or that no plan lists.
 
+use regent_clients::etcd::Member;
+use regent_clients::kubernetes::{Leaving, NodeStatus};
+use regent_infra::provider::DomainState;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::{Action, Facts, Next, Refusal, RefusalKind, balance, control_plane, endpoint};
-use crate::clients::etcd::Member;
-use crate::clients::kubernetes::{Leaving, NodeStatus};
-use crate::infra::provider::DomainState;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::observe::state::{ApiObservation, Stage};
+use crate::observe::state::{ApiObservation, Stage};
 
 /// Removes recorded nodes that are no longer in `cluster.yaml`, one at a time: first the pods, then the etcd member,
 /// the node itself and its Node (condition 9). A node that is not Ready cannot stop its pods, so it is removed before

@@ -1,10 +1,11 @@
 //! Rules for silent etcd members while the others have a quorum. None is given up unless the user names it (condition
 //! 5).
 
+use regent_infra::provider::{Capabilities, DomainState};
+use regent_model::plan::NodePlan;
+
 use super::control_plane::{await_etcd, is_blank};
 use super::{Action, Facts, Next};
-use crate::infra::provider::{Capabilities, DomainState};
-use crate::plan::NodePlan;
 
 /// Sets aside the named nodes whose members are still silent after the wait. New nodes replace them, and the old
 /// members are then removed as after any lost disk.
@@ -92,9 +93,9 @@ fn silent<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a NodePlan> {
 
 #[cfg(test)]
 mod tests {
-    use crate::reconcile::observe::state::ObservedState;
-    use crate::reconcile::planner::fixture::{actions, cluster, name, planned};
-    use crate::reconcile::planner::preview;
+    use crate::observe::state::ObservedState;
+    use crate::planner::fixture::{actions, cluster, name, planned};
+    use crate::planner::preview;
 
     /// m2's member is still silent after the wait.
     fn stuck() -> ObservedState {

@@ -1,8 +1,9 @@
 //! Detects an etcd member whose peer URL is not its node's address, as after `etcdutl snapshot restore` without
 //! `--initial-advertise-peer-urls`. A single member can run like that for years.
 
+use regent_clients::etcd;
+
 use super::{Facts, Next, RefusalKind};
-use crate::clients::etcd;
 
 /// Refuses for the whole cluster. Later rules would think that the node has no member, and that the member belongs to
 /// another node.
@@ -25,8 +26,8 @@ pub(super) fn refuse_peer_url_mismatch(facts: &Facts<'_>, next: &mut Next) {
 
 #[cfg(test)]
 mod tests {
-    use crate::reconcile::planner::fixture::cluster;
-    use crate::reconcile::planner::{Next, next};
+    use crate::planner::fixture::cluster;
+    use crate::planner::{Next, next};
 
     /// The hint must not suggest `kubeadm reset` on the only control-plane node.
     #[test]

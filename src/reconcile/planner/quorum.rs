@@ -1,14 +1,15 @@
 //! Rules for etcd without a quorum. Members get time to come back, and none is given up unless the user names it
 //! (condition 5).
 
+use regent_clients::etcd::{self, Member};
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+
 use super::control_plane::{await_etcd, is_blank, restore};
 use super::lost::give_up_command;
 use super::refusal::QuorumLoss;
 use super::{Action, Facts, Next, Refusal, RefusalKind, leave};
-use crate::clients::etcd::{self, Member};
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::reconcile::observe::state::Stage;
+use crate::observe::state::Stage;
 
 /// Handles an etcd that has data, on the nodes `holders`, but no quorum.
 pub(super) fn recover(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan]) {

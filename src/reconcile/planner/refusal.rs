@@ -5,9 +5,9 @@ mod text;
 use std::fmt;
 use std::net::Ipv4Addr;
 
-use crate::clients::etcd;
-use crate::config::KubernetesVersion;
-use crate::name::NodeName;
+use regent_clients::etcd;
+use regent_model::config::KubernetesVersion;
+use regent_model::name::NodeName;
 
 /// Something that regent will not do automatically, because it could lose data or cannot succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]

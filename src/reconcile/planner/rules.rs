@@ -121,8 +121,8 @@ pub(super) const RESTORE_ACCESS: Rule = Rule {
 
 /// The planner's result, and how it came about.
 #[derive(Debug, Default)]
-pub(in crate::reconcile) struct Decision {
-    pub(in crate::reconcile) next: Next,
+pub(crate) struct Decision {
+    pub(crate) next: Next,
     /// The rules that ran, each with the indices of the refusals that it added. Only the last can have added actions.
     applied: Vec<(Rule, Range<usize>)>,
 }
@@ -145,7 +145,7 @@ impl Decision {
     }
 
     /// Lines for the log: the rules that had nothing to do, acted, refused or were not reached.
-    pub(in crate::reconcile) fn explain(&self) -> Vec<String> {
+    pub(crate) fn explain(&self) -> Vec<String> {
         let (mut idle, mut lines) = (Vec::new(), Vec::new());
         for (position, (rule, refusals)) in self.applied.iter().enumerate() {
             let Rule { name, reason, .. } = rule;
@@ -192,8 +192,8 @@ impl Decision {
 
 #[cfg(test)]
 mod tests {
-    use crate::reconcile::planner::decide;
-    use crate::reconcile::planner::fixture::{change, cluster};
+    use crate::planner::decide;
+    use crate::planner::fixture::{change, cluster};
 
     #[test]
     fn a_finished_cluster_leaves_every_rule_idle() {

@@ -18,18 +18,18 @@ use std::sync::Mutex;
 
 use proptest::prelude::*;
 use proptest::sample::Index;
+use regent_model::config::{BalancerNodes, Endpoint, SecretsCipher};
+use regent_model::fixture::planned;
+use regent_model::name::NodeName;
+use regent_model::plan::{ImageArchive, NodeRole, Plan};
+use regent_model::sha256::Sha256;
 
 use self::damage::Damage;
 use self::model::{Kill, Model};
 use self::once::{killed_anywhere, once, resume};
 use super::fixture::plan_with;
-use crate::config::{BalancerNodes, Endpoint, SecretsCipher};
-use crate::name::NodeName;
-use crate::plan::derive::tests::planned;
-use crate::plan::{ImageArchive, NodeRole, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::control_loop::{Outcome, ReconcileTarget, drive};
-use crate::sha256::Sha256;
+use crate::ReconcileError;
+use crate::control_loop::{Outcome, ReconcileTarget, drive};
 
 /// Runs `up` on the model to its end.
 fn up(model: &Model) -> Result<Outcome, ReconcileError> {

@@ -1,18 +1,18 @@
 //! Tests of the planner's order and safety conditions.
 
+use regent_clients::etcd::Member;
+use regent_clients::kubernetes::Lease;
+use regent_infra::provider::DomainState;
+use regent_model::config::{Driver, Endpoint, PodNetwork};
+use regent_model::plan::Plan;
+
 use super::fixture::{
     actions, all_actions, assert_snapshot, blank, change, cluster, delete_node, forget_member,
     name, no_quorum, plan_with, planned, silence,
 };
 use super::{Action, Next, after_up, next, preview, steps};
-use crate::clients::etcd::Member;
-use crate::clients::kubernetes::Lease;
-use crate::config::{Driver, Endpoint, PodNetwork};
-use crate::infra::provider::DomainState;
-use crate::plan::Plan;
-use crate::plan::derive;
-use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::{Api, Kubeconfig, ObservedState};
+use crate::fingerprint;
+use crate::observe::state::{Api, Kubeconfig, ObservedState};
 
 /// No node is Ready without a CNI plugin, which comes with the manifests.
 #[test]
@@ -80,7 +80,7 @@ fn one_becomes_three_behind_a_load_balancer() {
 /// address.
 #[test]
 fn no_client_is_switched_after_a_failure() {
-    let plain = derive::tests::planned(|spec| spec.control_plane.endpoint = Endpoint::None);
+    let plain = regent_model::fixture::planned(|spec| spec.control_plane.endpoint = Endpoint::None);
     let wanted = planned(3, 2);
     for (node, why) in [
         ("m1", "m1 could not be switched"),
@@ -103,7 +103,7 @@ fn no_client_is_switched_after_a_failure() {
 
 /// One control-plane node by plain `kubeadm init`, and two workers.
 fn without_endpoint() -> Plan {
-    derive::tests::planned(|spec| {
+    regent_model::fixture::planned(|spec| {
         (spec.control_plane.count, spec.control_plane.endpoint) = (1, Endpoint::None);
     })
 }

@@ -1,11 +1,12 @@
 //! Rules about the Kubernetes version: kubeadm's stored configuration, in-place upgrades, and the add-ons.
 
+use regent_model::config::KubernetesVersion;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
 use super::{Action, Facts, Next, RefusalKind};
-use crate::config::KubernetesVersion;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::addons;
-use crate::reconcile::observe::state::Stage;
-use crate::reconcile::operations::upgrade;
+use crate::actions::addons;
+use crate::observe::state::Stage;
+use crate::operations::upgrade;
 
 /// The cluster's version, if its owner has upgraded its host nodes beyond `cluster.yaml`. regent never rolls that back.
 fn newer_version(facts: &Facts<'_>) -> Option<KubernetesVersion> {

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::scope::Scope;
-use super::{API_RETRY, Concern, Finding, PAUSE, RECOVERY};
-use crate::clients::kubernetes::{
+use regent_clients::kubernetes::{
     DryRun, Inventory, Kubernetes, KubernetesError, Rejection, patiently,
 };
-use crate::config::CertificateMode;
-use crate::infra::site::{Site, SkippableCheck};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::error::refuse;
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::config::CertificateMode;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodePlan, Plan};
+
+use super::scope::Scope;
+use super::{API_RETRY, Concern, Finding, PAUSE, RECOVERY};
+use crate::ReconcileError;
+use crate::error::refuse;
 
 /// The wait for a webhook whose pod is only being replaced.
 const WEBHOOK_RESTART: Duration = Duration::from_secs(3);
@@ -139,26 +140,21 @@ async fn require(site: &Site, writes: &[DryRun], limit: Duration) -> Result<(), 
 
 /// Refuses to take nodes out while they could not join again. Runs before each node of a rolling operation, and waits
 /// for a webhook whose pod the previous drain has moved.
-pub(in crate::reconcile) async fn require_rejoin(
-    site: &Site,
-    nodes: &[NodeName],
-) -> Result<(), ReconcileError> {
+pub(crate) async fn require_rejoin(site: &Site, nodes: &[NodeName]) -> Result<(), ReconcileError> {
     let nodes: Vec<_> = nodes.iter().filter_map(|it| site.plan.node(it)).collect();
     require(site, &joins(&site.plan, &nodes), RECOVERY).await
 }
 
 /// A rotation that writes objects through the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rotation {
+#[doc(hidden)]
+pub enum Rotation {
     Authorities,
     SecretsKey,
 }
 
 /// Refuses a rotation whose writes admission control would reject.
-pub(crate) async fn require_for_rotation(
-    site: &Site,
-    rotation: Rotation,
-) -> Result<(), ReconcileError> {
+pub async fn require_for_rotation(site: &Site, rotation: Rotation) -> Result<(), ReconcileError> {
     let writes = match rotation {
         Rotation::Authorities => vec![DryRun::update("update cluster-info", CLUSTER_INFO)],
         Rotation::SecretsKey => {

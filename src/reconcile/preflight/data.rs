@@ -6,24 +6,24 @@
 use std::collections::BTreeSet;
 
 use camino::Utf8PathBuf;
+use regent_clients::kubernetes::{
+    Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
+};
+use regent_infra::node::quoted;
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::event::abridged;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::{IndexedPlan, Plan};
 use tokio::sync::OnceCell;
 
 use super::scope::{Disk, Domains, Scope};
 use super::{Concern, Finding};
-use crate::clients::kubernetes::{
-    Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
-};
-use crate::event::abridged;
-use crate::fan_out::on_nodes;
-use crate::infra::node::quoted;
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{IndexedPlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::observe::ObserveTimeouts;
+use crate::ReconcileError;
+use crate::actions::control_plane::ASK;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
 
@@ -73,7 +73,7 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
 ///
 /// # Errors
 /// Also when the API does not answer, since then nothing is known.
-pub(in crate::reconcile) async fn guard_disk(
+pub(crate) async fn guard_disk(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,

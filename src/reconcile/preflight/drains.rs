@@ -3,15 +3,15 @@
 use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;
+use regent_clients::kubernetes::{BlockedDrain, Inventory, Outlook};
+use regent_infra::site::SkippableCheck;
+use regent_model::event::abridged;
+use regent_model::name::NodeName;
 
 use super::data::NAMED;
 use super::scope::Scope;
 use super::{Concern, Finding, Report};
-use crate::clients::kubernetes::{BlockedDrain, Inventory, Outlook};
-use crate::event::abridged;
-use crate::infra::site::SkippableCheck;
-use crate::name::NodeName;
-use crate::reconcile::actions::drain::{self, STALL};
+use crate::actions::drain::{self, STALL};
 
 pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
     let mut report = Report::default();

@@ -4,17 +4,17 @@
 //! control-plane peer (`recipe::owners_files`). A component that lacks a file does not start.
 
 use camino::Utf8Path;
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadms, is_written};
 
 use super::node_addresses::{Setting, extra_args, patches};
 use super::scope::Scope;
 use super::tools::failing;
 use super::{Concern, Finding};
-use crate::clients::kubernetes::Kubernetes;
-use crate::infra::site::{Site, SkippableCheck};
-use crate::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadms, is_written};
-use crate::reconcile::actions::control_plane;
-use crate::reconcile::actions::control_plane_files::custom_pki_files;
-use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
+use crate::actions::control_plane;
+use crate::actions::control_plane_files::custom_pki_files;
+use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// How the names of flags end whose value is a file to read.
 const FILE_FLAGS: [&str; 8] = [
@@ -211,8 +211,9 @@ fn not_on_new_nodes(setting: &Setting<'_>) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn a_new_cluster_has_only_the_files_that_are_made_for_it() {

@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use regent_infra::site::SkippableCheck;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
 use super::{Concern, Finding};
-use crate::infra::site::SkippableCheck;
-use crate::plan::{NodePlan, NodeRole, Plan};
 
 /// A flag of a component, from `extraArgs` or from a patch.
 #[derive(Debug)]
@@ -156,8 +157,9 @@ fn host_address(value: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     fn problems(plan: &Plan) -> Vec<String> {
         let created: Vec<_> = plan.nodes.iter().collect();

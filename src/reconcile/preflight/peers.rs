@@ -1,17 +1,17 @@
 //! Compares the servers of new nodes with their peers in an adopted cluster.
 
 use futures::{StreamExt as _, stream};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, Workloads, patiently};
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::config::PackageSource;
+use regent_model::event::chain;
+use regent_model::plan::{NodePlan, Plan};
 
 use super::scope::Scope;
 use super::{API_RETRY, Concern, Finding, Report};
-use crate::clients::kubernetes::{Kubernetes, NodeStatus, Workloads, patiently};
-use crate::config::PackageSource;
-use crate::event::chain;
-use crate::infra::site::{Site, SkippableCheck};
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::node_settings;
-use crate::reconcile::peers::{self, Cluster, Gap, PeerCopy, Server};
+use crate::ReconcileError;
+use crate::actions::node_settings;
+use crate::peers::{self, Cluster, Gap, PeerCopy, Server};
 
 /// The number of servers that are compared at the same time. They all use the same peer.
 const AT_ONCE: usize = 3;

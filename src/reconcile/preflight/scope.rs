@@ -2,33 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::clients::kubernetes::NodeStatus;
-use crate::config::KubernetesVersion;
-use crate::infra::lab::Record;
-use crate::infra::provider::DomainState;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::operations::{reconfiguration, recreation, upgrade};
+use regent_clients::kubernetes::NodeStatus;
+use regent_infra::lab::Record;
+use regent_infra::provider::DomainState;
+use regent_infra::site::Site;
+use regent_model::config::KubernetesVersion;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::operations::{reconfiguration, recreation, upgrade};
 
 pub(super) type Domains = BTreeMap<NodeName, DomainState>;
 
 /// What the user asked for.
 #[derive(Debug, Clone)]
-pub(in crate::reconcile) struct Operation<'a> {
+pub(crate) struct Operation<'a> {
     /// The plan that the cluster is brought to.
-    pub(in crate::reconcile) wanted: &'a Plan,
+    pub(crate) wanted: &'a Plan,
     /// Nodes to recreate although the plan does not ask for it.
-    pub(in crate::reconcile) recreate: Vec<NodeName>,
+    pub(crate) recreate: Vec<NodeName>,
     /// Whether they are recreated for a new image.
-    pub(in crate::reconcile) renewal: bool,
+    pub(crate) renewal: bool,
     /// Nodes whose disks are set aside, not deleted.
-    pub(in crate::reconcile) lost: BTreeSet<NodeName>,
+    pub(crate) lost: BTreeSet<NodeName>,
 }
 
 impl<'a> Operation<'a> {
     /// Bringing the cluster to a plan, and nothing else.
-    pub(in crate::reconcile) fn to(wanted: &'a Plan) -> Self {
+    pub(crate) fn to(wanted: &'a Plan) -> Self {
         Self {
             wanted,
             recreate: Vec::new(),

@@ -1,13 +1,14 @@
 //! Checks that host nodes have the programs that regent's scripts call. Nodes made from regent's image always do.
 
+use regent_infra::node::quoted;
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::scope::Scope;
 use super::{Concern, Finding};
-use crate::fan_out::on_nodes;
-use crate::infra::node::quoted;
-use crate::infra::site::{Site, SkippableCheck};
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::actions::control_plane::ASK;
+use crate::actions::control_plane::ASK;
 
 /// A program, and the package that has it on Debian and on the RHEL family.
 type Tool = (&'static str, &'static str);

@@ -7,8 +7,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::MAX_BYTES;
-use crate::store::StorePath;
-use crate::store::tree::{self, Content, Entry, Kind};
+use crate::StorePath;
+use crate::tree::{self, Content, Entry, Kind};
 
 /// Describes everything in a bundle.
 #[derive(Debug, Serialize, Deserialize)]

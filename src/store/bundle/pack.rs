@@ -7,22 +7,22 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
 
 use super::catalogue::{Catalogue, Packed};
 use super::zstd::Zstd;
 use super::{BundleError, MAGIC, MAX_CATALOGUE};
-use crate::event::Events;
-use crate::store::fetch::Progress;
-use crate::store::tree::{self, Content};
-use crate::store::{FileError, Sha256, Store, StoreError, StorePath, Tree, at};
+use crate::fetch::Progress;
+use crate::tree::{self, Content};
+use crate::{FileError, Sha256, Store, StoreError, StorePath, Tree, at};
 
 /// The parts of a bundle that are not store paths.
 #[derive(Debug, Default)]
-pub(crate) struct Extras {
+pub struct Extras {
     /// The text of the lock file.
-    pub(crate) lock: Option<String>,
+    pub lock: Option<String>,
     /// The files of the image cache, with their hashes.
-    pub(crate) blobs: Vec<(Sha256, Utf8PathBuf)>,
+    pub blobs: Vec<(Sha256, Utf8PathBuf)>,
 }
 
 /// A file that has each content.
@@ -30,7 +30,8 @@ type Sources = BTreeMap<Content, PathBuf>;
 
 impl Store {
     /// Returns the registered tree hash of each path.
-    pub(crate) fn tree_hashes<'p>(
+    #[doc(hidden)]
+    pub fn tree_hashes<'p>(
         &self,
         paths: impl IntoIterator<Item = &'p StorePath>,
     ) -> Result<BTreeMap<StorePath, Sha256>, BundleError> {
@@ -42,7 +43,8 @@ impl Store {
     }
 
     /// Writes a bundle, and returns its size. `out` is replaced only by a complete bundle.
-    pub(crate) fn pack(
+    #[doc(hidden)]
+    pub fn pack(
         &self,
         paths: &BTreeSet<StorePath>,
         extras: Extras,

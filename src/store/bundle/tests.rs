@@ -7,14 +7,14 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, cho
 
 use camino::{Utf8Path, Utf8PathBuf};
 use proptest::prelude::*;
+use regent_model::event::{Events, chain};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use serde_json::{Value, json};
 
 use super::catalogue::Catalogue;
 use super::zstd::Zstd;
 use super::*;
-use crate::event::{Events, chain};
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError, Tree};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError, Tree};
 
 /// A builder that runs a function on its output path.
 #[derive(Debug)]
@@ -152,7 +152,7 @@ fn odd_tree(out: &Utf8Path) -> io::Result<()> {
 
 #[test]
 fn a_tree_arrives_with_its_attributes_links_and_holes() {
-    if crate::skipped::without_root() {
+    if regent_testing::skipped::without_root() {
         return;
     }
     let sample = Sample::of(vec![Made(odd_tree), Made(|out| fs::write(out, "binary"))]);

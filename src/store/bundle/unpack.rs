@@ -8,19 +8,17 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use rustix::process::geteuid;
 
 use super::catalogue::{Catalogue, Packed};
 use super::zstd::Zstd;
 use super::{BundleError, MAGIC, MAX_CATALOGUE};
-use crate::event::Events;
-use crate::store::fetch::Progress;
-use crate::store::layout::Scratch;
-use crate::store::tree::{self, Content, Entry, Kind};
-use crate::store::{
-    FileError, Registration, Sha256, Sha256Writer, Store, StoreError, StorePath, at,
-};
+use crate::fetch::Progress;
+use crate::layout::Scratch;
+use crate::tree::{self, Content, Entry, Kind};
+use crate::{FileError, Registration, Sha256, Sha256Writer, Store, StoreError, StorePath, at};
 
 /// The unit of reading and writing. A block of zeros becomes a hole.
 const BLOCK: usize = 1 << 16;
@@ -29,7 +27,7 @@ const BLOCK: usize = 1 << 16;
 const ANY_FORMAT: &[u8] = b"regent-bundle/";
 
 /// An open bundle whose catalogue is safe to unpack.
-pub(crate) struct Bundle {
+pub struct Bundle {
     origin: String,
     catalogue: Catalogue,
     hashes: BTreeMap<StorePath, Sha256>,
@@ -40,17 +38,17 @@ pub(crate) struct Bundle {
 type Target<'c> = (PathBuf, Option<(&'c Entry, usize)>);
 
 /// The result of unpacking.
-pub(crate) struct Unpacked {
+pub struct Unpacked {
     /// The paths that the store did not have.
-    pub(crate) added: Vec<StorePath>,
+    pub added: Vec<StorePath>,
     /// The files for the image cache. They exist until this value is dropped.
-    pub(crate) blobs: Vec<(Sha256, Utf8PathBuf)>,
+    pub blobs: Vec<(Sha256, Utf8PathBuf)>,
     _scratch: Scratch,
 }
 
 impl Bundle {
     /// Reads and checks the catalogue. `origin` names the bundle in errors.
-    pub(crate) fn open(file: &Utf8Path, origin: &str) -> Result<Self, StoreError> {
+    pub fn open(file: &Utf8Path, origin: &str) -> Result<Self, StoreError> {
         let invalid = |reason: String| BundleError::invalid(origin, reason);
         if file.is_dir() {
             return Err(invalid("is a directory, not a regent bundle".to_owned()).into());
@@ -89,8 +87,8 @@ impl Bundle {
     }
 
     /// Fails unless a bundle can be written to `file` without destroying something else, such as `cluster.yaml`.
-    pub(crate) fn check_replaceable(file: &Utf8Path) -> Result<(), StoreError> {
-        let directory = crate::file::directory(file);
+    pub fn check_replaceable(file: &Utf8Path) -> Result<(), StoreError> {
+        let directory = regent_model::file::directory(file);
         tempfile::tempfile_in(directory).map_err(at(file))?;
         if !fs::metadata(file).is_ok_and(|it| it.len() > 0) {
             return Ok(());
@@ -105,17 +103,17 @@ impl Bundle {
     }
 
     /// Returns the version of regent that wrote the bundle.
-    pub(crate) fn writer(&self) -> &str {
+    pub fn writer(&self) -> &str {
         &self.catalogue.regent
     }
 
     /// Returns the text of its lock file.
-    pub(crate) fn lock(&self) -> Option<&str> {
+    pub fn lock(&self) -> Option<&str> {
         self.catalogue.lock.as_deref()
     }
 
     /// Returns its paths.
-    pub(crate) fn paths(&self) -> BTreeSet<StorePath> {
+    pub fn paths(&self) -> BTreeSet<StorePath> {
         self.hashes.keys().cloned().collect()
     }
 
@@ -123,7 +121,7 @@ impl Bundle {
     ///
     /// # Errors
     /// When a path differs from its pin.
-    pub(crate) fn pinned(
+    pub fn pinned(
         &self,
         pins: &BTreeMap<StorePath, Sha256>,
     ) -> Result<BTreeSet<StorePath>, BundleError> {
@@ -143,7 +141,7 @@ impl Bundle {
     }
 
     /// Adds those of `paths` that the store lacks. After an error in the bundle, the store is as before.
-    pub(crate) fn unpack(
+    pub fn unpack(
         mut self,
         store: &Store,
         paths: &BTreeSet<StorePath>,
@@ -204,7 +202,7 @@ impl Bundle {
                 set_attributes(&path, entry).map_err(at(&path))?;
             }
         }
-        crate::store::realise::persist(scratch.path())?;
+        crate::realise::persist(scratch.path())?;
         for (packed, top, _) in &staged {
             let registration = Registration {
                 path: packed.path.clone(),
@@ -365,11 +363,7 @@ fn set_attributes(path: &Path, entry: &Entry) -> io::Result<()> {
 
 impl Store {
     /// Fails unless the store's disk has room for `needed` bytes.
-    pub(in crate::store) fn require_room(
-        &self,
-        origin: &str,
-        needed: u64,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn require_room(&self, origin: &str, needed: u64) -> Result<(), StoreError> {
         let disk = rustix::fs::statvfs(self.root().as_std_path()).map_err(io::Error::from);
         let disk = disk.map_err(at(self.root()))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);

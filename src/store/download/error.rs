@@ -1,6 +1,6 @@
 //! The errors of downloads.
 
-use crate::store::{FileError, Sha256};
+use crate::{FileError, Sha256};
 
 /// The reason why a file could not be downloaded. No variant contains a login.
 #[derive(Debug, thiserror::Error)]

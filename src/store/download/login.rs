@@ -10,7 +10,7 @@ use super::DownloadError;
 
 /// `user:password`.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::store) struct Login(Vec<u8>);
+pub(crate) struct Login(Vec<u8>);
 
 impl Login {
     /// Returns the value of the `Authorization` header.
@@ -26,7 +26,7 @@ impl fmt::Debug for Login {
 }
 
 /// Splits a URL into the same URL without a login, and the login.
-pub(in crate::store) fn split_login(url: &str) -> (String, Option<Login>) {
+pub(crate) fn split_login(url: &str) -> (String, Option<Login>) {
     let split = || {
         let (scheme, rest) = url.split_once("://")?;
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

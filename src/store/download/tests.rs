@@ -5,9 +5,10 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Instant;
 
+use regent_model::event::chain;
+use regent_testing::http::{Reply, Request, Server};
+
 use super::*;
-use crate::event::chain;
-use crate::store::test_server::{Reply, Request, Server};
 
 const BODY: &str = "0123456789";
 

@@ -7,6 +7,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Architecture;
+use regent_model::event::Events;
+use regent_model::plan::Plan;
 use serde::Deserialize;
 
 use super::debian::Unpacked;
@@ -17,10 +20,7 @@ use super::oci::OciImage;
 use super::parts::{archive_name, binaries, packages};
 use super::recipe::{self, KubernetesRecipe, ModuleRecipe};
 use super::selection::Selector;
-use crate::config::Architecture;
-use crate::event::Events;
-use crate::plan::Plan;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
 
 const RECIPES: &str = "addons.json";
 
@@ -55,13 +55,13 @@ enum Base {
 
 /// One container image of an add-on.
 #[derive(Debug, Clone)]
-pub(crate) struct AddonImage {
+pub struct AddonImage {
     /// Its name on a node.
     pub(crate) reference: String,
     /// The project's own image of the same release.
     pub(crate) upstream: String,
     /// regent's build of it, as an OCI archive.
-    pub(crate) archive: Arc<Derivation>,
+    pub archive: Arc<Derivation>,
 }
 
 /// Derives the images of a plan's add-ons. Builds nothing.
@@ -76,7 +76,7 @@ pub(crate) fn addon_images(lock: &Lock, plan: &Plan) -> Result<Vec<AddonImage>, 
 }
 
 /// Derives the images of every add-on.
-pub(crate) fn all_addon_images(lock: &Lock) -> Result<Vec<AddonImage>, ImageError> {
+pub fn all_addon_images(lock: &Lock) -> Result<Vec<AddonImage>, ImageError> {
     let Recipes { modules, images } = recipe::parse(RECIPES)?;
     let modules = KubernetesRecipe {
         modules,
@@ -230,10 +230,11 @@ impl Builder for Firewall {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::PodNetwork;
+    use regent_model::fixture::planned;
+
     use super::super::embedded;
     use super::*;
-    use crate::config::PodNetwork;
-    use crate::plan::derive::tests::planned;
 
     fn lock() -> Lock {
         Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap()

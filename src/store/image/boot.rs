@@ -13,7 +13,7 @@ use super::lock::{Lock, Purpose};
 use super::node_image::ImageError;
 use super::parts::packages;
 use super::recipe::DebianRecipe;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, at};
 
 /// The derivations that a virtual machine needs to boot.
 #[derive(Debug, Clone)]
@@ -161,11 +161,12 @@ fn archive(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::Events;
+    use regent_testing::skipped;
+
     use super::super::stub::Stub;
     use super::*;
-    use crate::event::Events;
-    use crate::skipped;
-    use crate::store::Store;
+    use crate::Store;
 
     #[test]
     fn an_initrd_holds_its_first_process_busybox_and_drivers() {

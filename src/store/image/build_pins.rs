@@ -6,6 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use camino::Utf8Path;
+use regent_model::config::{KubernetesVersion, Versions};
+use regent_model::event::Events;
+use regent_model::program;
 use serde::{Deserialize, Serialize};
 
 use super::components::Components;
@@ -17,10 +20,7 @@ use super::node_image::ImageError;
 use super::pins::Pins;
 use super::recipe;
 use super::selection::Selector;
-use crate::config::{KubernetesVersion, Versions};
-use crate::event::Events;
-use crate::program;
-use crate::store::{Derivation, Store, at};
+use crate::{Derivation, Store, at};
 
 /// The timeout of one Go command. The slowest downloads about 500 MiB.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -84,7 +84,7 @@ pub(crate) fn is_pinned(version: KubernetesVersion) -> Result<bool, ImageError> 
 }
 
 /// Every release that can be built without new pins.
-pub(crate) fn pinned_releases() -> Result<Vec<KubernetesVersion>, ImageError> {
+pub fn pinned_releases() -> Result<Vec<KubernetesVersion>, ImageError> {
     let mut releases = Vec::from_iter(Versions::known().built.keys().copied());
     for version in Pins::current()?.components.into_keys() {
         if is_pinned(version)? {
@@ -183,7 +183,7 @@ fn is_not_found(said: &str) -> bool {
 }
 
 /// The newest patch release of a minor version that the Go module proxy lists.
-pub(crate) fn newest_published(
+pub fn newest_published(
     minor: u16,
     timeout: Duration,
 ) -> Result<Option<KubernetesVersion>, NewVersionError> {
@@ -265,7 +265,7 @@ mod tests {
         ensure(store, version, &events).unwrap();
         assert!(is_pinned(version).unwrap());
         let lock = Selector::new(store).select().unwrap().lock;
-        let parts = super::super::parts(&lock, version, crate::config::Driver::Lxc)
+        let parts = super::super::parts(&lock, version, regent_model::config::Driver::Lxc)
             .unwrap()
             .named();
         let kubeadm = parts

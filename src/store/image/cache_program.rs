@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use regent_model::config::Architecture;
+
 use super::golang::{GoBinary, GoModules, GoToolchain};
 use super::lock::Lock;
 use super::node_image::ImageError;
-use crate::config::Architecture;
-use crate::store::Derivation;
+use crate::Derivation;
 
 const MODULE: &str = "image-cache";
 
 /// Derives the program. It runs on the host, and is no part of a node image.
-pub(crate) fn cache_program(lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
+pub fn cache_program(lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
     let toolchain = GoToolchain(lock.go.clone());
     let toolchain = Derivation::build(&format!("go-{}", lock.go.version), toolchain)?;
     let modules = GoModules::new(&toolchain, MODULE)?;

@@ -11,11 +11,11 @@ use super::selection::Selector;
 
 /// A lock file from a bundle.
 #[derive(Debug)]
-pub(crate) struct CarriedLock(LockDocument);
+pub struct CarriedLock(LockDocument);
 
 impl CarriedLock {
     /// Returns the text to carry: the pins, and the packages unless they are the built-in ones.
-    pub(crate) fn text(store: &Utf8Path) -> Result<String, LockError> {
+    pub fn text(store: &Utf8Path) -> Result<String, LockError> {
         let lock = Selector::new(store).select()?.lock;
         let document = LockDocument {
             packages: (lock != Lock::parse(embedded::LOCK, NAME.into())?).then_some(lock),
@@ -25,13 +25,13 @@ impl CarriedLock {
     }
 
     /// Parses the lock file of the bundle `file`.
-    pub(crate) fn parse(text: &str, file: &Utf8Path) -> Result<Self, LockError> {
+    pub fn parse(text: &str, file: &Utf8Path) -> Result<Self, LockError> {
         LockDocument::parse(text, &file.join(NAME)).map(Self)
     }
 
     /// Adds what the lock file in `directory` lacks, and keeps what it has. Returns its path if it was written, and the
     /// keys at which the two differ.
-    pub(crate) fn merge_into(
+    pub fn merge_into(
         self,
         directory: &Utf8Path,
     ) -> Result<(Option<Utf8PathBuf>, Vec<String>), LockError> {
@@ -80,7 +80,7 @@ fn invalid(source: serde_json::Error) -> LockError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Sha256, StorePath};
+    use crate::{Sha256, StorePath};
 
     #[test]
     fn merging_adds_missing_pins_and_keeps_its_own() {

@@ -9,8 +9,8 @@ use super::golang::GoBinary;
 use super::lock::{Lock, Purpose};
 use super::node_image::ImageError;
 use super::parts::packages;
-use crate::store::sandbox::has_namespaces;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Lane, at};
+use crate::sandbox::has_namespaces;
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Lane, at};
 
 const SCRIPT: &str = "cgo/build";
 

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Architecture, KubernetesVersion, Source};
+use regent_model::event::{Events, chain};
+use regent_model::plan::Plan;
 
 use super::lock::Lock;
 use super::node_image::{ImageError, NodeImage};
@@ -12,10 +15,7 @@ use super::oci::OciImage;
 use super::parts::binaries_for;
 use super::recipe::{self, ModuleRecipe};
 use super::selection::Selector;
-use crate::config::{Architecture, KubernetesVersion, Source};
-use crate::event::{Events, chain};
-use crate::plan::Plan;
-use crate::store::{Derivation, Store};
+use crate::{Derivation, Store};
 
 /// The name of the Go module, its binary and the image.
 const NAME: &str = "client-go-probe";
@@ -25,15 +25,16 @@ const USER: &str = "65532:65532";
 
 /// The probe's image for one architecture.
 #[derive(Debug)]
-pub(crate) struct ClientGoProbe {
+#[doc(hidden)]
+pub struct ClientGoProbe {
     /// Its name on a node. The tag comes from the binary's store path, because a node may have another build.
     pub(crate) reference: String,
-    pub(crate) archive: Arc<Derivation>,
+    pub archive: Arc<Derivation>,
 }
 
 impl ClientGoProbe {
     /// Derives the image. Builds nothing.
-    pub(crate) fn derive(lock: &Lock, architecture: Architecture) -> Result<Self, ImageError> {
+    pub fn derive(lock: &Lock, architecture: Architecture) -> Result<Self, ImageError> {
         let modules = BTreeMap::from([(NAME.to_owned(), module()?)]);
         let binary = binaries_for(lock, &modules, architecture)?.remove(NAME);
         let binary = binary.ok_or_else(|| ImageError::Unbuilt {
@@ -56,19 +57,19 @@ impl ClientGoProbe {
     }
 
     /// The architectures on which a plan's pods run.
-    pub(crate) fn architectures(plan: &Plan) -> BTreeSet<Architecture> {
+    pub fn architectures(plan: &Plan) -> BTreeSet<Architecture> {
         let nodes = plan.nodes.iter().filter(|node| node.joins());
         nodes.map(|node| node.architecture).collect()
     }
 
     /// Derives the archive for each of those architectures.
-    pub(crate) fn archives(lock: &Lock, plan: &Plan) -> Result<Vec<Arc<Derivation>>, ImageError> {
+    pub fn archives(lock: &Lock, plan: &Plan) -> Result<Vec<Arc<Derivation>>, ImageError> {
         let archive = |architecture| Ok(Self::derive(lock, architecture)?.archive);
         Self::architectures(plan).into_iter().map(archive).collect()
     }
 
     /// Returns the image's name on a node and its archive, if the store has it.
-    pub(crate) fn stored(
+    pub fn stored(
         store: &Utf8Path,
         architecture: Architecture,
     ) -> Result<Option<(String, Utf8PathBuf)>, ImageError> {
@@ -79,12 +80,7 @@ impl ClientGoProbe {
 
     /// Builds the image if Go's cache probably still holds client-go from the build of `image`. That takes seconds
     /// instead of minutes. A failure is left for `regent verify` to report.
-    pub(crate) fn build_while_cached(
-        store: &Utf8Path,
-        plan: &Plan,
-        image: &NodeImage,
-        events: &Events,
-    ) {
+    pub fn build_while_cached(store: &Utf8Path, plan: &Plan, image: &NodeImage, events: &Events) {
         let shares_packages =
             image.source() == Source::Build && plan.kubernetes == KubernetesVersion::default();
         if shares_packages
@@ -112,7 +108,7 @@ fn module() -> Result<ModuleRecipe, ImageError> {
 }
 
 /// Builds the image of the client-go probe for a plan's nodes, unless the store has it. Returns its archives.
-/// [`verify::run`](crate::verify::run) looks for them in the store that holds the cluster's node image.
+/// [`verify::run`](regent_verify::run) looks for them in the store that holds the cluster's node image.
 ///
 /// # Errors
 /// When the lock file is unreadable, or the Go toolchain or modules cannot be fetched or built.
@@ -129,10 +125,11 @@ pub fn realise_client_go_probe(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::Driver;
+    use regent_model::fixture::planned;
+
     use super::super::{embedded, parts};
     use super::*;
-    use crate::config::Driver;
-    use crate::plan::derive::tests::planned;
 
     fn lock() -> Lock {
         Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap()

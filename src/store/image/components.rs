@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use camino::Utf8Path;
+use regent_model::config::{KubernetesVersion, Versions};
 use serde::{Deserialize, Serialize};
 
 use super::new_version::NewVersionError;
 use super::node_image::ImageError;
 use super::pins::Pins;
-use crate::config::{KubernetesVersion, Versions};
 
 /// The revision of nearly every etcd image: the `0` in `3.6.8-0`.
 const FIRST_REVISION: &str = "0";
@@ -20,7 +20,7 @@ const FIRST_REVISION: &str = "0";
 /// The tags of the images that a release's kubeadm deploys next to Kubernetes' own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Components {
+pub struct Components {
     /// Such as `v1.12.0`.
     coredns: Tag,
     /// Such as `3.5.21-0`.
@@ -72,7 +72,7 @@ impl Components {
     }
 
     /// Like [`of`](Self::of), but asks the release's `kubeadm` about an unknown release, and pins its answer.
-    pub(crate) fn learn_from_kubeadm(
+    pub fn learn_from_kubeadm(
         version: KubernetesVersion,
         kubeadm: &Utf8Path,
     ) -> Result<Self, ImageError> {
@@ -141,14 +141,14 @@ impl Components {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::program;
 
     /// Asks a stand-in for kubeadm that runs `script`.
     fn asked(script: &str) -> Result<Components, NewVersionError> {
         let scratch = tempfile::tempdir().unwrap();
         let kubeadm = Utf8Path::from_path(scratch.path()).unwrap().join("kubeadm");
-        program::make(&[(&kubeadm, format!("#!/bin/sh\n{script}\n"))]);
+        regent_testing::write_scripts(&[(&kubeadm, format!("#!/bin/sh\n{script}\n"))]);
         Components::ask("1.33.4".parse().unwrap(), &kubeadm)
     }
 

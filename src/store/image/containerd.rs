@@ -6,7 +6,7 @@ use std::sync::Arc;
 use camino::Utf8PathBuf;
 
 use super::embedded;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at, remove};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, at, remove};
 
 /// Imports the images into containerd's data directory once, so that no node has to.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use camino::{Utf8Path, Utf8PathBuf};
 
 use super::server::extract;
-use crate::store::{
+use crate::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Sandboxed, Tool, at, remove,
 };
 

@@ -24,7 +24,7 @@ impl Embedded {
 const FILES: &[Embedded] = include!(concat!(env!("OUT_DIR"), "/images.rs"));
 
 /// `regent.lock` as it was when regent was compiled.
-pub(super) const LOCK: &str = include_str!("../../../regent.lock");
+pub(super) const LOCK: &str = include_str!("../regent.lock");
 
 /// The files in a directory below `images/`; their paths are below that directory.
 pub(super) fn directory(name: &str) -> Vec<Embedded> {

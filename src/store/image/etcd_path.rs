@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::KubernetesVersion;
 
 use super::components::Components;
 use super::lock::Lock;
@@ -14,13 +15,13 @@ use super::node_image::ImageError;
 use super::parts::etcd_image;
 use super::source::{Resolved, pinned_patch};
 use super::upstream::Supplied;
-use crate::config::KubernetesVersion;
-use crate::store::Derivation;
+use crate::Derivation;
 
 /// A release of etcd 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct EtcdVersion {
-    pub(crate) minor: u16,
+#[doc(hidden)]
+pub struct EtcdVersion {
+    pub minor: u16,
     pub(crate) patch: u16,
 }
 
@@ -30,14 +31,14 @@ impl EtcdVersion {
     }
 
     /// Parses `3.6.8`, `v3.6.8` or `3.6.8-0`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let release = text.trim_start_matches('v').split(['-', '+']).next()?;
         let (minor, patch) = release.strip_prefix("3.")?.split_once('.')?;
         Some(Self::new(minor.parse().ok()?, patch.parse().ok()?))
     }
 
     /// The release that kubeadm deploys, if the Kubernetes version is built in or pinned.
-    pub(crate) fn of(kubernetes: KubernetesVersion) -> Option<Self> {
+    pub fn of(kubernetes: KubernetesVersion) -> Option<Self> {
         Self::parse(Components::of(kubernetes).ok()?.etcd())
     }
 }
@@ -50,11 +51,11 @@ impl fmt::Display for EtcdVersion {
 
 /// The precondition of a rolling upgrade to one minor version of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UpgradePath {
+pub struct UpgradePath {
     /// The oldest release that a member may run when the upgrade starts.
-    pub(crate) minimum: EtcdVersion,
+    pub minimum: EtcdVersion,
     /// The release to which regent patches older members first. Its module is in `images/go`.
-    pub(crate) via: Option<EtcdVersion>,
+    pub via: Option<EtcdVersion>,
 }
 
 /// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>.
@@ -71,7 +72,7 @@ const PATHS: [UpgradePath; 2] = [
 
 impl UpgradePath {
     /// The path to the minor version of `target`.
-    pub(crate) fn to(target: EtcdVersion) -> Option<Self> {
+    pub fn to(target: EtcdVersion) -> Option<Self> {
         let mut paths = PATHS.into_iter();
         paths.find(|path| path.minimum.minor + 1 == target.minor)
     }
@@ -80,20 +81,21 @@ impl UpgradePath {
 /// The container image of an intermediate etcd release. No node image contains it: it is built only for clusters that
 /// need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PatchImage(pub(crate) EtcdVersion);
+pub struct PatchImage(pub EtcdVersion);
 
 impl PatchImage {
     /// Every image that regent can build.
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
+    pub fn all() -> impl Iterator<Item = Self> {
         PATHS.into_iter().filter_map(|path| path.via.map(Self))
     }
 
     /// Returns the image name for a static pod. It differs from any image that a cluster's owner has pinned.
-    pub(crate) fn reference(self) -> String {
+    pub fn reference(self) -> String {
         format!("regent.internal/etcd:{}", self.0)
     }
 
-    pub(crate) fn derivation(self, lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
+    #[doc(hidden)]
+    pub fn derivation(self, lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
         etcd_image(
             lock,
             &self.0.to_string(),
@@ -104,7 +106,7 @@ impl PatchImage {
 
     /// The path of its archive in a store: the one with upstream's binaries if that exists, and else regent's build,
     /// whether or not it exists.
-    pub(crate) fn archive(self, store: &Utf8Path) -> Result<Utf8PathBuf, ImageError> {
+    pub fn archive(self, store: &Utf8Path) -> Result<Utf8PathBuf, ImageError> {
         let (lock, _) = Lock::current()?;
         let released = pinned_patch(&lock, self)?.map(|name| store.join(name));
         let built = store.join(self.derivation(&lock)?.path().as_str());
@@ -112,7 +114,7 @@ impl PatchImage {
     }
 
     /// Downloads or builds it, unless the store has it.
-    pub(crate) fn realise(self, source: &Resolved) -> Result<(), ImageError> {
+    pub fn realise(self, source: &Resolved) -> Result<(), ImageError> {
         let (lock, _) = Lock::current()?;
         source.realise_all(&[source.etcd_patch(&lock, self)?])
     }
@@ -120,9 +122,10 @@ impl PatchImage {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::Versions;
+
     use super::super::embedded;
     use super::*;
-    use crate::config::Versions;
 
     /// Fails when a Kubernetes version is added whose etcd has no entry in `PATHS`.
     #[test]

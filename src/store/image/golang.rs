@@ -6,15 +6,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Architecture;
+use regent_model::program;
 use serde::Deserialize;
 
 use super::build_pins::module_files;
 use super::debian::entries;
 use super::lock::{LockError, LockedGo};
 use super::parts::encode_architecture;
-use crate::config::Architecture;
-use crate::program;
-use crate::store::{
+use crate::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Lane, Sandboxed, Tool, at, remove,
 };
 
@@ -269,11 +269,12 @@ fn go<'a>(build: &'a Build<'_>, toolchain: &Derivation) -> Sandboxed<'a> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::Events;
+    use regent_testing::skipped;
+
     use super::super::stub::Stub;
     use super::*;
-    use crate::event::Events;
-    use crate::skipped;
-    use crate::store::Store;
+    use crate::Store;
 
     /// A fake Go that prints the cache's content and adds a file to it.
     const STAND_IN: &str =

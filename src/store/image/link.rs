@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
-use crate::store::{FileError, at};
+use crate::{FileError, at};
 
 /// Copies a tree: directories are created, and everything else is hard-linked. `to` must not exist and must be on the
 /// same file system. To change a file in either tree, replace it; never write into it.
@@ -52,8 +52,8 @@ mod tests {
         std::os::unix::fs::symlink("nowhere", from.join("a/link")).unwrap();
         link_tree(&from, &to).unwrap();
         assert_eq!(
-            crate::store::Tree::read(&from).unwrap(),
-            crate::store::Tree::read(&to).unwrap()
+            crate::Tree::read(&from).unwrap(),
+            crate::Tree::read(&to).unwrap()
         );
         let inode = |path: &Path| fs::symlink_metadata(path).unwrap().ino();
         assert_eq!(inode(&from.join("a/b/file")), inode(&to.join("a/b/file")));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::lock_document::LockDocument;
 use super::recipe::DebianRecipe;
 use super::{embedded, pins};
-use crate::store::{FileError, Sha256, at};
+use crate::{FileError, Sha256, at};
 
 /// `regent.lock`: the pinned downloads. It names no mirror, so any mirror works. The `go.sum` files below `images/go`
 /// lock the Go modules.

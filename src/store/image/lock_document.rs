@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 use std::io::ErrorKind;
 
 use camino::Utf8Path;
+use regent_model::file::format::{Format, VersionField, unchanged};
 use serde::Deserialize;
 use serde::de::Error as _;
 
 use super::lock::{Lock, LockError, LockedGo, LockedPackage};
 use super::pins::Pins;
-use crate::file::format::{Format, VersionField, unchanged};
-use crate::store::{at, write_atomically};
+use crate::{at, write_atomically};
 
 /// Version 3 added `pins`, and made the packages optional.
 const FORMAT: Format = Format {

@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
+use regent_model::config::KubernetesVersion;
+
 use super::boot::{BUSYBOX, Boot};
 use super::debian::{Unpacked, program};
 use super::embedded;
@@ -13,8 +15,7 @@ use super::node_image::ImageError;
 use super::node_root::{lay, make_room};
 use super::parts::packages;
 use super::recipe::{self, DebianRecipe, NodeRecipe};
-use crate::config::KubernetesVersion;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at, normalise, remove};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, at, normalise, remove};
 
 /// The derivations of a virtual machine's kernel, initrd and disk.
 #[derive(Debug, Clone)]
@@ -202,12 +203,12 @@ impl Builder for Disk {
 #[cfg(test)]
 mod tests {
     use camino::Utf8Path;
+    use regent_model::event::Events;
+    use regent_testing::skipped;
 
     use super::super::stub::Stub;
     use super::*;
-    use crate::event::Events;
-    use crate::skipped;
-    use crate::store::Store;
+    use crate::Store;
 
     /// A fake loader and mke2fs that lists the files instead of creating a disk.
     const LOADER: &str = r#"#!/bin/sh

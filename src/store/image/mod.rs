@@ -11,7 +11,7 @@
 
 mod addons;
 mod boot;
-pub(crate) mod build_pins;
+pub mod build_pins;
 mod cache_program;
 mod carried_lock;
 mod cgo;
@@ -43,15 +43,15 @@ mod source;
 mod stub;
 mod upstream;
 
-pub(crate) use addons::all_addon_images;
+pub use addons::all_addon_images;
 pub use addons::realise_addons;
-pub(crate) use cache_program::cache_program;
-pub(crate) use carried_lock::CarriedLock;
-pub(crate) use client_go_probe::ClientGoProbe;
+pub use cache_program::cache_program;
+pub use carried_lock::CarriedLock;
+pub use client_go_probe::ClientGoProbe;
 pub use client_go_probe::realise_client_go_probe;
-pub(crate) use components::Components;
+pub use components::Components;
 pub use containerd::DATABASES;
-pub(crate) use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
+pub use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
 pub use link::link_tree;
 pub use lock::{Lock, LockError, LockedGo, LockedPackage, Problem, Purpose};
 pub use machine::MachineParts;
@@ -59,14 +59,12 @@ pub use new_version::{NewVersionError, add_version};
 pub use node_image::{
     ImageError, MachineImage, NodeImage, names, realise, realise_kernel, references, retain,
 };
-#[cfg(test)]
-pub(crate) use parts::archive_name;
-pub use parts::{Parts, parts};
-pub(crate) use pins::Pins;
-pub(crate) use preloaded::realise_preloaded;
-pub(crate) use resolve::refresh_foreign;
+pub use parts::{Parts, archive_name, parts};
+pub use pins::Pins;
+pub use preloaded::realise_preloaded;
+pub use resolve::refresh_foreign;
 pub use resolve::{ResolveError, resolve};
-pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};
-pub(crate) use server::{HostPart, Needs, check_architectures, is_host_part};
-pub(crate) use source::{Request, Resolved, pinned_paths, source_of};
-pub(crate) use {source::chosen_source, upstream::Upstream};
+pub use selection::{LOCKED_VARIABLE, Selector, is_on};
+pub use server::{HostPart, Needs, check_architectures, is_host_part};
+pub use source::{Request, Resolved, pinned_paths, source_of};
+pub use {source::chosen_source, upstream::Upstream};

@@ -8,6 +8,9 @@ use std::path::Path;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::KubernetesVersion;
+use regent_model::event::Events;
+use regent_model::program;
 use serde::Deserialize;
 
 use super::components::Components;
@@ -15,10 +18,7 @@ use super::golang::GoToolchain;
 use super::lock::Lock;
 use super::node_image::ImageError;
 use super::recipe::{self, ModuleRecipe};
-use crate::config::KubernetesVersion;
-use crate::event::Events;
-use crate::program;
-use crate::store::{BuildError, FileError, at, write_atomically};
+use crate::{BuildError, FileError, at, write_atomically};
 
 /// An error in adding a version.
 #[derive(Debug, thiserror::Error)]

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Architecture, Driver, KubernetesVersion, Source};
+use regent_model::event::Events;
 use serde::{Deserialize, Serialize};
 
 use super::boot::Boot;
@@ -10,9 +12,7 @@ use super::lock::{Lock, LockError, Problem};
 use super::parts::{Parts, archive_name, parts};
 use super::recipe;
 use super::selection::Selector;
-use crate::config::{Architecture, Driver, KubernetesVersion, Source};
-use crate::event::Events;
-use crate::store::{DownloadError, Store, StoreError, StorePathError};
+use crate::{DownloadError, Store, StoreError, StorePathError};
 
 /// The built store paths that a node needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,7 +264,8 @@ impl NodeImage {
     }
 
     /// The directory of the store that holds it.
-    pub(crate) fn store(&self) -> Option<&Utf8Path> {
+    #[doc(hidden)]
+    pub fn store(&self) -> Option<&Utf8Path> {
         self.root.parent()
     }
 

@@ -9,7 +9,7 @@ use camino::Utf8Path;
 use super::embedded::{self, Embedded};
 use super::link::link_tree;
 use super::recipe::NodeRecipe;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, FileError, at, remove};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, FileError, at, remove};
 
 /// Debian with the binaries of Kubernetes and regent's own files. A container's root file system, and what a
 /// virtual machine's disk is made of.
@@ -107,11 +107,12 @@ pub(super) fn make_room(root: &Utf8Path, path: &str) -> Result<camino::Utf8PathB
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
+    use regent_model::event::Events;
+
     use super::super::recipe;
     use super::super::stub::Stub;
     use super::*;
-    use crate::event::Events;
-    use crate::store::Store;
+    use crate::Store;
 
     #[test]
     fn a_node_root_is_debian_with_our_files_and_the_same_bits_each_time() {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Architecture;
 use serde_json::json;
 
 use super::parts::encode_architecture;
-use crate::config::Architecture;
-use crate::store::owner::owner;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Sha256, Sha256Writer, at};
+use crate::owner::owner;
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Sha256, Sha256Writer, at};
 
 /// An image of binaries, optionally on a base layer of programs and libraries.
 #[derive(Debug)]

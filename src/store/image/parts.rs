@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use regent_model::config::{Architecture, Driver, KubernetesVersion, Versions};
+
 use super::cgo::{self, CgoBinary};
 use super::containerd::ContainerdImages;
 use super::debian::{DebianRoot, Unpacked};
@@ -14,8 +16,7 @@ use super::node_root::{CNI_PLUGINS, NodeRoot};
 use super::oci::{CaBundle, OciImage};
 use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe, ModuleRecipe};
 use super::upstream::Supplied;
-use crate::config::{Architecture, Driver, KubernetesVersion, Versions};
-use crate::store::{Derivation, Download, Encoding, StorePath};
+use crate::{Derivation, Download, Encoding, StorePath};
 
 /// The derivations of a node image. They are known before anything is downloaded or built.
 #[derive(Debug, Clone)]
@@ -330,7 +331,7 @@ pub(super) fn image(
 }
 
 /// The name of an image's archive: that of `registry.k8s.io/coredns/coredns:v1.13.1` is `image-coredns-v1.13.1.tar`.
-pub(crate) fn archive_name(reference: &str) -> String {
+pub fn archive_name(reference: &str) -> String {
     let name = reference.rsplit('/').next().unwrap_or_default();
     format!("image-{}.tar", name.replace(':', "-"))
 }
@@ -366,7 +367,7 @@ mod tests {
             let mut other = lock();
             let mut packages = other.packages.iter_mut();
             let package = packages.find(|package| package.purposes == [purpose].into());
-            package.unwrap().sha256 = crate::store::Sha256::of(b"another package");
+            package.unwrap().sha256 = crate::Sha256::of(b"another package");
             let second = names(&other);
             let all = ["node-root-", "kubelet-", "kernel-", "machine-disk-"];
             all.map(|name| path(&first, name) != path(&second, name))

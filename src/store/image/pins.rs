@@ -7,29 +7,29 @@ use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, chown};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Architecture, KubernetesVersion};
+use regent_model::file::Locked;
 use serde::{Deserialize, Serialize};
 
 use super::build_pins::PinnedModule;
 use super::components::Components;
 use super::lock::{LockError, LockedPackage, NAME};
 use super::lock_document::LockDocument;
-use crate::config::{Architecture, KubernetesVersion};
-use crate::file::Locked;
-use crate::store::at;
+use crate::at;
 
 /// The pins of a lock file. Every field is optional, and is left out while it is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub(crate) struct Pins {
+pub struct Pins {
     /// The tree hash of each store path that was pushed or exported. A cache or bundle must supply exactly that.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub(crate) outputs: crate::store::binary_cache::Hashes,
+    pub outputs: crate::binary_cache::Hashes,
     /// The container images that a sealed lab's pods get.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub(crate) images: crate::store::image_cache::ImageDigests,
+    pub images: crate::image_cache::ImageDigests,
     /// The patch release that each minor version of Kubernetes stands for, such as `1.36.8` for `1.36`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,
+    pub kubernetes: BTreeMap<String, KubernetesVersion>,
     /// The images of etcd, CoreDNS and pause for each Kubernetes release that is not built in.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) components: BTreeMap<KubernetesVersion, Components>,
@@ -41,28 +41,28 @@ pub(crate) struct Pins {
     pub(crate) upstream: super::upstream::UpstreamPins,
     /// The Debian packages of the tools for arm64 servers, by architecture.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) packages: BTreeMap<Architecture, Vec<LockedPackage>>,
+    pub packages: BTreeMap<Architecture, Vec<LockedPackage>>,
 }
 
 impl Pins {
     /// Reads the pins of `regent.lock` in the current directory. Without that file there are none.
-    pub(crate) fn current() -> Result<Self, LockError> {
+    pub fn current() -> Result<Self, LockError> {
         Self::of(Utf8Path::new(""))
     }
 
     /// Reads the pins of the lock file in `directory`.
-    pub(crate) fn of(directory: &Utf8Path) -> Result<Self, LockError> {
+    pub fn of(directory: &Utf8Path) -> Result<Self, LockError> {
         Ok(LockDocument::read(&directory.join(NAME))?.pins)
     }
 
     /// Changes the pins of `regent.lock` in the current directory. Returns its path if it was written.
-    pub(crate) fn update(change: impl FnOnce(&mut Self)) -> Result<Option<Utf8PathBuf>, LockError> {
+    pub fn update(change: impl FnOnce(&mut Self)) -> Result<Option<Utf8PathBuf>, LockError> {
         Self::update_in(Utf8Path::new(""), change)
     }
 
     /// Changes the pins of the lock file in `directory`, and creates the file if necessary. Writes nothing if `change`
     /// changes nothing. Concurrent updates do not lose each other's pins.
-    pub(crate) fn update_in(
+    pub fn update_in(
         directory: &Utf8Path,
         change: impl FnOnce(&mut Self),
     ) -> Result<Option<Utf8PathBuf>, LockError> {
@@ -79,8 +79,8 @@ pub(super) fn edit(
     path: &Utf8Path,
     change: impl FnOnce(&mut LockDocument),
 ) -> Result<Option<Utf8PathBuf>, LockError> {
-    let target = crate::file::writable(path).map_err(at(path))?;
-    let directory = crate::file::directory(&target);
+    let target = regent_model::file::writable(path).map_err(at(path))?;
+    let directory = regent_model::file::directory(&target);
     let handle = File::open(directory).map_err(at(directory))?;
     handle.lock().map_err(at(directory))?;
     let _locked = Locked(handle);
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_new_lock_file_belongs_to_the_owner_of_its_directory() {
-        if crate::skipped::without_root() {
+        if regent_testing::skipped::without_root() {
             return;
         }
         let (_scratch, directory) = scratch();

@@ -4,15 +4,15 @@
 use std::fs;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
 
 use super::containerd::{DATABASES, import};
 use super::link::link_tree;
 use super::node_image::{ImageError, NodeImage};
-use crate::event::Events;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
 
 /// Builds the directory from the `archives` in the store. Returns `None` if the image is in another store.
-pub(crate) fn realise_preloaded(
+pub fn realise_preloaded(
     store: &Utf8Path,
     image: &NodeImage,
     archives: Vec<Utf8PathBuf>,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::config::{KubernetesVersion, Versions};
 use serde::Deserialize;
 
 use super::components::Components;
 use super::embedded;
 use super::node_image::ImageError;
-use crate::config::{KubernetesVersion, Versions};
-use crate::store::Encoding;
+use crate::Encoding;
 
 /// `images/debian.json`: the Debian packages to install, and the files to remove.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -5,15 +5,15 @@ use std::fs;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Architecture;
+use regent_model::event::Events;
 
 use super::lock::{Lock, LockedPackage, Problem, Purpose};
 use super::node_image::ImageError;
 use super::pins::Pins;
 use super::recipe::{self, DebianRecipe};
 use super::server::wanted_packages;
-use crate::config::Architecture;
-use crate::event::Events;
-use crate::store::{FetchError, FileError, Mirrors, at, is_offered};
+use crate::{FetchError, FileError, Mirrors, at, is_offered};
 
 /// An error in resolving packages.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ pub(super) fn resolve_foreign(
 }
 
 /// Resolves again, to match `lock`, the packages of each other architecture that the lock file pins.
-pub(crate) fn refresh_foreign(
+pub fn refresh_foreign(
     lock: &Lock,
     events: &Events,
 ) -> Result<BTreeMap<Architecture, Vec<LockedPackage>>, ResolveError> {
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn apt_describes_a_package() {
-        let hash = crate::store::Sha256::of(b"deb");
+        let hash = crate::Sha256::of(b"deb");
         let text = format!(
             "Package: runc\nVersion: 1.1.15\nArchitecture: amd64\nDescription: runs: containers\n more: text\n\
              Filename: pool/main/r/runc/runc_1.1.15_amd64.deb\nSize: 42\nMD5sum: 0\nSHA256: {hash}\n\nPackage: other\n"

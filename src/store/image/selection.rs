@@ -8,6 +8,7 @@ use std::fs;
 use std::io::ErrorKind;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::{Events, chain};
 
 use super::embedded;
 use super::lock::{BUILT_IN, Lock, LockError, NAME};
@@ -15,21 +16,20 @@ use super::lock_document::LockDocument;
 use super::new_version::VERSIONS;
 use super::node_image::ImageError;
 use super::resolve::{ResolveError, resolve};
-use crate::event::{Events, chain};
-use crate::store::{FetchError, RESOLVED, Sha256, StoreError, at};
+use crate::{FetchError, RESOLVED, Sha256, StoreError, at};
 
 /// The variable that stands for `--locked`.
-pub(crate) const LOCKED_VARIABLE: &str = "REGENT_LOCKED";
+pub const LOCKED_VARIABLE: &str = "REGENT_LOCKED";
 
 /// Whether the value of a variable such as `REGENT_LOCKED` turns it on. Agrees with clap's `FalseyValueParser`.
-pub(crate) fn is_on(value: &str) -> bool {
+pub fn is_on(value: &str) -> bool {
     let off = ["", "0", "f", "false", "n", "no", "off"];
     !off.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// The inputs that decide which lock file applies.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Selector<'a> {
+pub struct Selector<'a> {
     /// The directory that may hold the user's lock file.
     directory: &'a Utf8Path,
     store: &'a Utf8Path,
@@ -47,18 +47,18 @@ enum Origin {
 
 /// The lock file that applies.
 #[derive(Debug)]
-pub(crate) struct Selected {
-    pub(crate) lock: Lock,
+pub struct Selected {
+    pub lock: Lock,
     /// Its path, or `None` for the built-in lock file.
-    pub(crate) path: Option<Utf8PathBuf>,
+    pub path: Option<Utf8PathBuf>,
     /// The hash of its text.
-    pub(crate) sha256: Sha256,
+    pub sha256: Sha256,
     origin: Origin,
 }
 
 impl<'a> Selector<'a> {
     /// The selector for a store, the current directory and this process's environment.
-    pub(crate) fn new(store: &'a Utf8Path) -> Self {
+    pub fn new(store: &'a Utf8Path) -> Self {
         Self {
             directory: Utf8Path::new(""),
             store,
@@ -73,7 +73,7 @@ impl<'a> Selector<'a> {
     }
 
     /// Reads the lock file that applies.
-    pub(crate) fn select(self) -> Result<Selected, LockError> {
+    pub fn select(self) -> Result<Selected, LockError> {
         let pinned = self.pinned()?;
         match pinned.origin {
             Origin::BuiltIn if !self.locked => Ok(self.resolved()?.unwrap_or(pinned)),
@@ -104,7 +104,7 @@ impl<'a> Selector<'a> {
     }
 
     /// Reads the versions that were resolved for this store, if any.
-    pub(crate) fn resolved(self) -> Result<Option<Selected>, LockError> {
+    pub fn resolved(self) -> Result<Option<Selected>, LockError> {
         let path = self.record();
         match fs::read_to_string(&path) {
             Ok(text) => Selected::parse(&text, Some(path), Origin::Resolved).map(Some),

@@ -13,6 +13,6 @@ mod tests;
 
 pub(super) use self::debian::{extract, wanted_packages};
 pub(super) use self::derive::{ServerSources, etcd_patch_of, version_for};
-pub(crate) use self::image::is_host_part;
-pub(crate) use self::needs::{Needs, check_architectures};
-pub(crate) use self::part::HostPart;
+pub use self::image::is_host_part;
+pub use self::needs::{Needs, check_architectures};
+pub use self::part::HostPart;

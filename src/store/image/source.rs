@@ -7,7 +7,13 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use self::resolved::node_parts;
 pub(super) use self::resolved::pinned_patch;
-pub(crate) use self::resolved::{Resolved, pinned_paths};
+pub use self::resolved::{Resolved, pinned_paths};
+use regent_model::config::{
+    Architecture, Driver, KubernetesVersion, Source, SourceSettings, Versions,
+};
+use regent_model::event::{Events, chain};
+use regent_model::plan::Plan;
+
 use super::build_pins;
 use super::components::Components;
 use super::lock::LockError;
@@ -17,16 +23,13 @@ use super::pins::Pins;
 use super::selection::Selector;
 use super::server::Needs;
 use super::upstream::{PROVENANCE, Release, Upstream, UpstreamPins};
-use crate::config::{Architecture, Driver, KubernetesVersion, Source, SourceSettings, Versions};
-use crate::event::{Events, chain};
-use crate::plan::Plan;
-use crate::store::{DownloadError, Store, StorePath};
+use crate::{DownloadError, Store, StorePath};
 
 /// The variable that overrides the key `source`.
 const SOURCE_VARIABLE: &str = "REGENT_SOURCE";
 
 /// Returns the source that the user asks for: that of `REGENT_SOURCE`, or else the file's.
-pub(crate) fn chosen_source(settings: &SourceSettings) -> Result<Source, DownloadError> {
+pub fn chosen_source(settings: &SourceSettings) -> Result<Source, DownloadError> {
     let variable = std::env::var_os(SOURCE_VARIABLE).unwrap_or_default();
     overridden(settings.source, &variable.to_string_lossy())
 }
@@ -42,7 +45,7 @@ fn overridden(file: Source, variable: &str) -> Result<Source, DownloadError> {
 }
 
 /// Returns the source of the node image that has these parts: [`Source::Upstream`] or [`Source::Build`].
-pub(crate) fn source_of(parts: &[(String, Utf8PathBuf)]) -> Source {
+pub fn source_of(parts: &[(String, Utf8PathBuf)]) -> Source {
     provenance(parts).map_or(Source::Build, |_| Source::Upstream)
 }
 
@@ -53,7 +56,7 @@ fn provenance(parts: &[(String, Utf8PathBuf)]) -> Option<&Utf8Path> {
 
 /// The inputs that decide where a cluster's binaries and images come from.
 #[derive(Debug, Clone)]
-pub(crate) struct Request {
+pub struct Request {
     store: Utf8PathBuf,
     /// The directory of the lock file.
     directory: Utf8PathBuf,
@@ -71,7 +74,7 @@ pub(crate) struct Request {
 
 impl Request {
     /// Reads the settings from the plan and the environment. `running` is the image of the cluster, if it exists.
-    pub(crate) fn new(
+    pub fn new(
         store: &Utf8Path,
         plan: &Plan,
         running: Option<NodeImage>,
@@ -92,12 +95,12 @@ impl Request {
     }
 
     /// Changes the request to another release of Kubernetes.
-    pub(crate) fn for_version(self, version: KubernetesVersion) -> Self {
+    pub fn for_version(self, version: KubernetesVersion) -> Self {
         Self { version, ..self }
     }
 
     /// Chooses the source, and pins what it lacks. Uses the network only for missing pins.
-    pub(crate) fn resolve(self) -> Result<Resolved, ImageError> {
+    pub fn resolve(self) -> Result<Resolved, ImageError> {
         let version = self.version;
         let mut known = self.running_pins();
         let (source, why) = match (self.wanted, &self.running) {
@@ -249,7 +252,7 @@ impl Request {
 
     /// Returns the names and paths of the image that the running cluster's source would give now, or `None` if that
     /// needs new pins. Changes nothing.
-    pub(crate) fn running_names(&self) -> Result<Option<Vec<(String, Utf8PathBuf)>>, ImageError> {
+    pub fn running_names(&self) -> Result<Option<Vec<(String, Utf8PathBuf)>>, ImageError> {
         let source = self.running.as_ref().map(|image| source_of(&image.parts));
         let release = match source {
             Some(Source::Upstream) => Some(self.release(&self.running_pins())?),
@@ -265,13 +268,13 @@ impl Request {
     }
 
     /// Returns the source that the user asks for, if the running cluster has the other one.
-    pub(crate) fn pending_source(&self) -> Option<Source> {
+    pub fn pending_source(&self) -> Option<Source> {
         let running = source_of(&self.running.as_ref()?.parts);
         Some(self.wanted).filter(|wanted| ![running, Source::Auto].contains(wanted))
     }
 
     /// Takes the source of an existing node image, for the images that go with it.
-    pub(crate) fn following(self, image: &NodeImage) -> Result<Resolved, ImageError> {
+    pub fn following(self, image: &NodeImage) -> Result<Resolved, ImageError> {
         let release = match (source_of(&image.parts), self.wanted) {
             (Source::Upstream, Source::Upstream | Source::Auto) => {
                 Some(self.release(&UpstreamPins::default())?)

@@ -4,8 +4,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::sync::Arc;
 
-use crate::program;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, at};
 
 /// A tree given as paths with their text, or with `-> ` and a symlink target. The path "" creates a single file. Texts
 /// that begin with `#!` are executable.
@@ -39,7 +38,7 @@ impl Builder for Stub {
                 continue;
             }
             if text.starts_with("#!") {
-                program::make(&[(path, text)]);
+                regent_testing::write_scripts(&[(path, text)]);
                 continue;
             }
             fs::write(&path, text).map_err(at(&path))?;

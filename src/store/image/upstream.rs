@@ -11,13 +11,14 @@ use camino::{Utf8Path, Utf8PathBuf};
 use self::layout::{Asset, Site};
 pub(crate) use self::release::UpstreamPins;
 pub(super) use self::release::{PROVENANCE, Release, Supplied};
-use crate::config::{
+use regent_model::config::{
     DownloadMirror, KubernetesVersion, Registries, RegistryMirror, SourceSettings,
 };
-use crate::event::{Event, Events};
-use crate::store::download::{Expected, Http, Retries, split_login};
-use crate::store::oci::{Client, Reference};
-use crate::store::{DownloadError, Sha256};
+use regent_model::event::{Event, Events};
+
+use crate::download::{Expected, Http, Retries, split_login};
+use crate::oci::{Client, Reference};
+use crate::{DownloadError, Sha256};
 
 /// The variable that overrides `downloads.kubernetes`.
 const KUBERNETES_MIRROR: &str = "REGENT_KUBERNETES_MIRROR";
@@ -33,7 +34,7 @@ const SIZE_LIMIT: u64 = 1 << 30;
 
 /// The addresses of upstream's servers, or of their mirrors. Creating one sends no request.
 #[derive(Clone)]
-pub(crate) struct Upstream {
+pub struct Upstream {
     /// The base URLs. One from a variable may contain a login.
     kubernetes: String,
     github: String,
@@ -52,7 +53,7 @@ impl fmt::Debug for Upstream {
 
 impl Upstream {
     /// Combines the settings of `cluster.yaml` with the environment, which wins.
-    pub(crate) fn new(
+    pub fn new(
         settings: &SourceSettings,
         registries: &Registries,
         events: &Events,
@@ -106,7 +107,7 @@ impl Upstream {
     }
 
     /// Returns a client that gives up within seconds if a server does not answer.
-    pub(crate) fn quick(&self) -> Self {
+    pub fn quick(&self) -> Self {
         Self {
             quick: true,
             ..self.clone()
@@ -114,7 +115,7 @@ impl Upstream {
     }
 
     /// Returns the newest patch release of a minor version, or the newest release of all.
-    pub(crate) fn newest(&self, minor: Option<u16>) -> Result<KubernetesVersion, DownloadError> {
+    pub fn newest(&self, minor: Option<u16>) -> Result<KubernetesVersion, DownloadError> {
         let url = self.url(Site::Kubernetes, &layout::marker(minor));
         let version = KubernetesVersion::any(self.http()?.text(&url)?.trim());
         let version = version.filter(|version| minor.is_none_or(|minor| version.minor == minor));

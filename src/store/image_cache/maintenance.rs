@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Events;
+use regent_model::file::{PARTIAL, read_json, write_json};
+use regent_model::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 
 use super::{CachedImage, ImageCache, ImageDigests};
-use crate::event::Events;
-use crate::file::{PARTIAL, read_json, write_json};
-use crate::sha256::Sha256;
-use crate::store::layout::{names, remove};
-use crate::store::oci::Digest;
-use crate::store::{FileError, StoreError, at};
+use crate::layout::{names, remove};
+use crate::oci::Digest;
+use crate::{FileError, StoreError, at};
 
 /// A lab that uses the cache. Its pinned and pulled images are kept as long as its image directory exists.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ struct Root {
 
 impl ImageCache {
     /// Protects a lab's images from garbage collection. `lab_images` is the lab's image directory.
-    pub(crate) fn retain(
+    pub fn retain(
         &self,
         lab_images: &Utf8Path,
         pins: &ImageDigests,
@@ -41,7 +41,7 @@ impl ImageCache {
     }
 
     /// Returns the tags whose images are complete, by name.
-    pub(crate) fn list(&self) -> Result<Vec<CachedImage>, StoreError> {
+    pub fn list(&self) -> Result<Vec<CachedImage>, StoreError> {
         let mut images = Vec::new();
         for repository in self.repositories()? {
             let name = repository.strip_prefix(self.repositories_root());
@@ -70,7 +70,7 @@ impl ImageCache {
     }
 
     /// Removes the files that do not match their digests, and returns those digests. A later pull downloads them again.
-    pub(crate) fn verify(&self) -> Result<Vec<Digest>, StoreError> {
+    pub fn verify(&self) -> Result<Vec<Digest>, StoreError> {
         let mut damaged = Vec::new();
         for digest in self.stored()? {
             let blob = self.blob(digest);
@@ -89,7 +89,7 @@ impl ImageCache {
 
     /// Removes every image that is neither in `pins` nor pinned or pulled by an existing lab, and the leftovers of
     /// killed downloads. Returns the bytes of the removed manifests and layers.
-    pub(crate) fn collect(&self, pins: &ImageDigests, events: &Events) -> Result<u64, StoreError> {
+    pub fn collect(&self, pins: &ImageDigests, events: &Events) -> Result<u64, StoreError> {
         if !self.directory.exists() {
             return Ok(0);
         }

@@ -1,7 +1,7 @@
+use regent_model::file::write_json;
 use serde_json::json;
 
 use super::*;
-use crate::file::write_json;
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 

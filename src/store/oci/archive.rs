@@ -8,7 +8,7 @@ use camino::Utf8Path;
 use serde_json::json;
 
 use super::{Client, Digest, INDEX, Image, OciError, Progress, Reference};
-use crate::store::at;
+use crate::at;
 
 impl Client {
     /// Pulls the linux/amd64 image of a reference into a tar file with an OCI layout, under each of `names`.

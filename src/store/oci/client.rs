@@ -11,13 +11,13 @@ use oci_client::RegistryOperation;
 use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol};
 use oci_client::errors::OciDistributionError as LibraryError;
 use oci_client::secrets::RegistryAuth;
+use regent_model::config::{Architecture, Registries, RegistryTls};
 use tokio::runtime::{Builder, Runtime};
 
 use self::explain::{excerpt, reason};
 use super::manifest::ACCEPTED;
 use super::settings::authorities;
 use super::{Digest, Endpoint, Image, Manifest, OciError, Reference, credentials, endpoints};
-use crate::config::{Architecture, Registries, RegistryTls};
 
 /// The timeout for a request without a large body, and for a transfer that makes no progress.
 pub(super) const STALL: Duration = Duration::from_secs(30);
@@ -71,8 +71,8 @@ impl From<LibraryError> for Failed {
     }
 }
 
-impl From<crate::store::FileError> for Failed {
-    fn from(error: crate::store::FileError) -> Self {
+impl From<crate::FileError> for Failed {
+    fn from(error: crate::FileError) -> Self {
         Self::Final(error.into())
     }
 }

@@ -1,7 +1,7 @@
 //! The errors of the registry client.
 
 use super::Digest;
-use crate::store::FileError;
+use crate::FileError;
 
 /// The reason why a registry operation failed. No variant contains a password, a token or a signed URL.
 #[derive(Debug, thiserror::Error)]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::config::Architecture;
 use serde::{Deserialize, Serialize};
 
 use super::{Digest, OciError};
-use crate::config::Architecture;
 
 /// The media type of an OCI image manifest.
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";

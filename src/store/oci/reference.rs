@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use regent_model::config::{check_repository, parse_registry_host};
+use regent_model::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 
 use super::OciError;
-use crate::config::{check_repository, parse_registry_host};
-use crate::sha256::Sha256;
 
 /// A content digest: `sha256:HEX`. Other algorithms are not supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

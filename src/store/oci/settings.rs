@@ -9,11 +9,11 @@ use std::{env, fmt};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Registries, RegistryTls, parse_registry_host};
 use serde::Deserialize;
 use ureq::tls::{PemItem, parse_pem};
 
 use super::OciError;
-use crate::config::{Registries, RegistryTls, parse_registry_host};
 
 /// The size limit of a CA, password or auth file.
 const MAX_FILE: u64 = 4 << 20;
@@ -190,7 +190,7 @@ fn from_auth_file(text: &str, host: &str) -> Result<Credentials, String> {
 }
 
 /// Reads the host's `ca` file, and returns its certificates in DER.
-pub(crate) fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, OciError> {
+pub fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, OciError> {
     let Some(file) = registries.get(host).and_then(|spec| spec.ca.as_ref()) else {
         return Ok(Vec::new());
     };

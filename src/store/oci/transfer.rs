@@ -12,11 +12,11 @@ use futures::{StreamExt as _, stream};
 use hyper::body::Bytes;
 use oci_client::client::BlobResponse;
 use oci_client::errors::OciDistributionError as LibraryError;
+use regent_model::sha256::Sha256Writer;
 
 use super::client::{Failed, Repository, STALL, root_cause, within};
 use super::{Client, Descriptor, Digest, OciError, Progress, Reference};
-use crate::sha256::Sha256Writer;
-use crate::store::at;
+use crate::at;
 
 /// The size limit of a blob that is read into memory.
 const MAX_IN_MEMORY: u64 = 16 << 20;

@@ -1,16 +1,13 @@
 //! Fills a real registry from one store, and substitutes into another.
 
-#[allow(unreachable_pub, reason = "the harness is shared with vmtests")]
-#[path = "../../../vmtests/harness/registry.rs"]
-mod registry;
-
 use std::fs;
 
-use self::registry::{Options, Registry};
+use regent_model::event::{Event, chain};
+use regent_testing::registry::{Options, Registry};
+
 use super::*;
-use crate::event::{Event, chain};
-use crate::store::oci::{OciError, Reference};
-use crate::store::{Build, BuildError, Builder, Encoding, Sha256, at};
+use crate::oci::{OciError, Reference};
+use crate::{Build, BuildError, Builder, Encoding, Sha256, at};
 
 /// A file with this text, which stands for a slow build.
 #[derive(Debug)]
@@ -71,7 +68,7 @@ impl Setup {
         store.realise(&top, events).unwrap();
         let cache = Cache {
             address: &self.address,
-            client: &self.registry.client(),
+            client: &Client::new(&self.registry.registries()),
             store,
             events,
         };
@@ -140,7 +137,7 @@ fn a_miss_is_explained_and_left_to_the_build() {
 fn a_lying_cache_or_a_rejected_login_is_an_error() {
     let setup = Setup::new();
     let ((pins, _), (forged, _)) = (setup.push("pushed"), setup.push("forged"));
-    let client = setup.registry.client();
+    let client = Client::new(&setup.registry.registries());
     let manifest = client.manifest(&setup.tag(&forged)).unwrap();
     client.push_manifest(&setup.tag(&pins), &manifest).unwrap();
     let error = setup.supply(&pins, OnMiss::Build).unwrap_err();
@@ -149,7 +146,12 @@ fn a_lying_cache_or_a_rejected_login_is_an_error() {
         "{error}"
     );
 
-    let login = setup.registry.registries().into_values().next().unwrap();
+    let login = setup
+        .registry
+        .registries::<Registries>()
+        .into_values()
+        .next()
+        .unwrap();
     fs::write(login.password_file.unwrap(), "wrong").unwrap();
     let error = setup.supply(&pins, OnMiss::Build).unwrap_err();
     assert!(

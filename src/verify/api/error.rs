@@ -1,10 +1,9 @@
 //! Errors of the verifier's own API requests, with the API server's message.
 
 use k8s_openapi::api::core::v1::Event;
+use regent_clients::kubernetes::server_message;
 use regent_load::{Answer, Outcome};
 use serde::Deserialize;
-
-use crate::clients::kubernetes::server_message;
 
 /// How the API server words a denial by a ValidatingAdmissionPolicy, a webhook, Pod Security and a quota.
 const DENIALS: [&str; 5] = [
@@ -83,12 +82,14 @@ impl ApiError {
     }
 
     /// Whether admission control denied an object. A retry would be denied too.
-    pub(crate) fn is_denial(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_denial(&self) -> bool {
         DENIALS.iter().any(|words| self.why.contains(words))
     }
 
     /// Whether an admission policy or webhook denied an object, which a label may fix.
-    pub(crate) fn is_policy_denial(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_policy_denial(&self) -> bool {
         self.is_denial() && self.why.contains("denied ")
     }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use regent_clients::etcd::ask_on_node;
+use regent_infra::host_checks::{Finding, State, doubtful, finding, fine};
+use regent_infra::site::Site;
+use regent_model::plan::ElectionTimeout;
 
-use crate::clients::etcd::ask_on_node;
-use crate::infra::host_checks::{Finding, State, doubtful, finding, fine};
-use crate::infra::site::Site;
-use crate::plan::ElectionTimeout;
-use crate::verify::clock::millis;
+use crate::clock::millis;
 
 /// Lists a member's connections to its peers, with the round trip that the kernel has measured. etcd's own histogram of
 /// it has few samples on a new cluster, and those include a TLS handshake.
@@ -17,7 +17,7 @@ const PEER_CONNECTIONS: &str = "ss -Htin state established dport = :2380";
 const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 
 /// Returns the finding about etcd's timers. None for a single member, or if no member shows its metrics.
-pub(crate) async fn examine_etcd_timers(site: &Site) -> Option<Finding> {
+pub async fn examine_etcd_timers(site: &Site) -> Option<Finding> {
     let members = site
         .plan
         .etcd_nodes()

@@ -1,9 +1,9 @@
 //! Checks certificate expiry, and the keys that a control-plane node needs to join.
 
 use jiff::{SignedDuration, Timestamp};
+use regent_infra::host_checks::{State, doubtful, fine, missing};
 
 use super::Seen;
-use crate::infra::host_checks::{State, doubtful, fine, missing};
 
 /// The warning period before expiry. kubeadm's certificates last a year, and are renewed by an upgrade or manually.
 const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
-use crate::infra::host_checks::{State, missing};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
+use regent_infra::host_checks::{State, missing};
 
 /// The seconds of etcd's log to read. etcd logs an unreachable member every 5 s.
 const LOG_SECONDS: i64 = 12;

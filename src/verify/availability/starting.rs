@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
-use crate::node_time;
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
+use regent_model::node_time;
 
 /// The kubelet first runs etcd's startup probe 10 s after either starts, and then every 10 s. Until then even a healthy
 /// member is not ready.

@@ -1,7 +1,7 @@
 use jiff::civil::date;
+use regent_testing::authority::Authority;
 
 use super::*;
-use crate::clients::kubernetes::authority::Authority;
 
 fn node(name: &str, control_plane: bool) -> NodeStatus {
     NodeStatus {

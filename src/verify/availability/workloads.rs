@@ -1,13 +1,12 @@
 //! Predicts what the loss of a node would do to the user's workloads, with the command that shows it.
 
 use jiff::Timestamp;
+use regent_clients::kubernetes::{Kubernetes, Outlook, Risk, RiskKind};
+use regent_infra::host_checks::{Finding, doubtful, finding, fine};
+use regent_infra::node::quoted;
+use regent_model::event::{abridged, chain};
+use regent_model::text::printable;
 use serde::Serialize;
-
-use crate::clients::kubernetes::{Kubernetes, Outlook, Risk, RiskKind};
-use crate::event::{abridged, chain};
-use crate::infra::host_checks::{Finding, doubtful, finding, fine};
-use crate::infra::node::quoted;
-use crate::text::printable;
 
 /// The most Services or claims that a sentence names.
 const NAMED: usize = 3;
@@ -17,23 +16,24 @@ const MAX_TEXT: usize = 2000;
 
 /// A line of `doctor --cluster`.
 #[derive(Debug, Serialize)]
-pub(crate) struct ClusterFinding {
+#[doc(hidden)]
+pub struct ClusterFinding {
     #[serde(flatten)]
-    pub(crate) finding: Finding,
+    pub finding: Finding,
     #[serde(flatten)]
-    pub(crate) prediction: Option<Prediction>,
+    pub prediction: Option<Prediction>,
 }
 
 /// The details of a finding about a workload.
 #[derive(Debug, Serialize)]
-pub(crate) struct Prediction {
+pub struct Prediction {
     risk: &'static str,
     /// Such as `Deployment shop/web`.
     object: String,
     services: Vec<String>,
     node: String,
     /// The shell command that shows the risk. It begins with `regent`.
-    pub(crate) command: String,
+    pub command: String,
 }
 
 impl From<Finding> for ClusterFinding {
@@ -46,7 +46,7 @@ impl From<Finding> for ClusterFinding {
 }
 
 /// Examines the workloads. No finding is worse than `doubtful`, so none changes the exit code.
-pub(crate) async fn predict(kubernetes: &Kubernetes) -> Vec<ClusterFinding> {
+pub async fn predict(kubernetes: &Kubernetes) -> Vec<ClusterFinding> {
     let state = match kubernetes.risks(Timestamp::now()).await {
         Ok(risks) if risks.is_empty() => fine("none depends on a single node or blocks a drain"),
         Ok(risks) => return risks.iter().map(describe).collect(),
@@ -217,7 +217,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::verify::Target;
+    use crate::Target;
 
     fn risk(kind: RiskKind) -> Risk {
         Risk {

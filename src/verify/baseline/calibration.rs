@@ -3,8 +3,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use crate::sha256::Sha256;
-use crate::verify::clock::millis;
+use regent_model::sha256::Sha256;
+
+use crate::clock::millis;
 
 /// How many bytes are copied and hashed each time.
 const BYTES: usize = 16 << 20;

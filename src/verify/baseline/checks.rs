@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use regent_model::config::MAX_CHECK_NAME;
+use regent_model::text::printable;
 use serde::Serialize;
 
 use super::{Baseline, FALSE_ALARMS, chance, lengths, median};
-use crate::config::MAX_CHECK_NAME;
-use crate::text::printable;
-use crate::verify::budget::ENDLESS;
-use crate::verify::checks::text::figure_name;
-use crate::verify::summary::seconds;
-use crate::verify::verdict::Verdict;
+use crate::budget::ENDLESS;
+use crate::checks::text::figure_name;
+use crate::summary::seconds;
+use crate::verdict::Verdict;
 
 /// Each check's outage in every run, in milliseconds; null if it did not end.
 pub(super) type Outages = BTreeMap<String, Vec<Option<f64>>>;
@@ -20,7 +20,7 @@ pub(super) type Outages = BTreeMap<String, Vec<Option<f64>>>;
 /// A check whose outage is significantly longer than in the baseline. It serializes like a [`Regression`](super::Regression).
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "figure", rename = "check")]
-pub(crate) struct CheckRegression {
+pub struct CheckRegression {
     check: String,
     before_ms: Option<f64>,
     now_ms: Option<f64>,
@@ -38,7 +38,8 @@ pub(super) fn outages<'a>(verdicts: impl Iterator<Item = &'a Verdict>) -> Outage
 
 impl Baseline {
     /// Describes the checks that cannot be compared, given the names of those in `cluster.yaml`.
-    pub(crate) fn unmatched_checks(&self, names: &[&str]) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn unmatched_checks(&self, names: &[&str]) -> Vec<String> {
         let recorded = self.checks.keys();
         let gone = recorded.filter(|name| !names.contains(&name.as_str()));
         let gone = gone.map(|name| {
@@ -53,7 +54,8 @@ impl Baseline {
     }
 
     /// Like [`worse`](Self::worse), for the checks that both have.
-    pub(crate) fn worse_checks(&self, now: &Self, slower: f64) -> Vec<CheckRegression> {
+    #[doc(hidden)]
+    pub fn worse_checks(&self, now: &Self, slower: f64) -> Vec<CheckRegression> {
         let both = self.checks.iter().filter_map(|(check, before)| {
             let (before, now) = (lengths(before), lengths(now.checks.get(check)?));
             let alike: Vec<f64> = now.iter().map(|length| length / slower).collect();

@@ -2,7 +2,7 @@ use std::convert::identity;
 use std::sync::LazyLock;
 
 use super::*;
-use crate::verify::fixture::evidence;
+use crate::fixture::evidence;
 
 /// The write outage in milliseconds after losing the etcd leader's node: twelve runs on two cores, with four Kubernetes
 /// versions.

@@ -9,6 +9,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use regent_model::config::{HostPort, Limit};
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -18,10 +21,7 @@ use super::record::{Attempt, Failure, GOOD, UNOBSERVED};
 use super::route::Route;
 use super::vantage::Vantages;
 use super::{Check, http};
-use crate::config::{HostPort, Limit};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::verify::clock::Clock;
+use crate::clock::Clock;
 
 /// The variable that holds the number of a ledger's record.
 const RECORD: &str = "REGENT_RECORD";

@@ -7,17 +7,17 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::host_checks;
+use regent_model::config::{Limit, without_credentials};
+use regent_model::event::plain;
+use regent_model::node_time;
+use regent_model::program;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
 use super::record::{Failure, UNOBSERVED};
-use crate::config::{Limit, without_credentials};
-use crate::event::plain;
-use crate::infra::host_checks;
-use crate::node_time;
-use crate::program;
 
 /// The most that a command may write to either stream, in bytes. A ledger's list may be longer.
 pub(super) const MAX_OUTPUT: usize = 1 << 20;

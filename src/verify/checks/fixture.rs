@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use super::record::{Attempt, Definition, GOOD, Line};
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Evidence;
-use crate::verify::fixture::FAULT;
+use crate::clock::Moment;
+use crate::evidence::Evidence;
+use crate::fixture::FAULT;
 
 /// The number of a ledger's first record.
-pub(in crate::verify) const FIRST_RECORD: u64 = 1_800_000_000_000_000;
+pub(crate) const FIRST_RECORD: u64 = 1_800_000_000_000_000;
 
 /// Adds a check with a budget of 2 s. It makes an attempt every 100 ms, which takes 10 ms. `outcome` gives that of an
 /// attempt by its start in milliseconds from the fault, or None for a success. A ledger lists all acknowledged records.
-pub(in crate::verify) fn add(
+pub(crate) fn add(
     evidence: &mut Evidence,
     name: &str,
     kind: &str,
@@ -61,7 +61,7 @@ pub(in crate::verify) fn add(
 }
 
 /// The outcomes of a check that fails with `cause` in these milliseconds from the fault.
-pub(in crate::verify) fn failing(
+pub(crate) fn failing(
     period: std::ops::Range<i64>,
     cause: &'static str,
 ) -> impl Fn(i64) -> Option<&'static str> {

@@ -10,6 +10,8 @@ use hyper::client::conn::http1;
 use hyper::header::{HeaderName, HeaderValue, LOCATION};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use regent_model::config::{CheckSpec, HttpUrl};
+use regent_model::event::chain;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
@@ -20,8 +22,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::record::Failure;
 use super::route::Stream;
-use crate::config::{CheckSpec, HttpUrl};
-use crate::event::chain;
 
 /// The largest response body, in bytes.
 const MAX_BODY: usize = 1 << 20;

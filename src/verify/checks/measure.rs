@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use regent_model::config::{FailureShare, MAX_CHECK_NAME};
+use regent_model::event::abridged;
+use regent_model::text::printable;
+
 use super::record::{Attempt, Definition, Line, MAX_DETAIL};
 use super::report::{CheckLedger, CheckReport};
-use crate::config::{FailureShare, MAX_CHECK_NAME};
-use crate::event::abridged;
-use crate::text::printable;
-use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::{INTERRUPTED, Phases};
-use crate::verify::outage::Window;
-use crate::verify::summary::seconds;
+use crate::clock::{Moment, millis};
+use crate::evidence::{INTERRUPTED, Phases};
+use crate::outage::Window;
+use crate::summary::seconds;
 
 /// A check counts as unobserved when its next attempt is this much overdue.
 const OVERDUE: Duration = Duration::from_secs(1);
@@ -27,19 +28,19 @@ const LISTED: usize = 100;
 
 /// The reports of all checks, and their reasons by effect on the verdict.
 #[derive(Debug, Default)]
-pub(in crate::verify) struct Findings {
-    pub(in crate::verify) reports: Vec<CheckReport>,
+pub(crate) struct Findings {
+    pub(crate) reports: Vec<CheckReport>,
     /// Lost records, which fail any run.
-    pub(in crate::verify) lost: Vec<String>,
+    pub(crate) lost: Vec<String>,
     /// Why the run proves nothing.
-    pub(in crate::verify) void: Vec<String>,
+    pub(crate) void: Vec<String>,
     /// Exceeded limits, and ledgers that could not be verified.
-    pub(in crate::verify) missed: Vec<String>,
+    pub(crate) missed: Vec<String>,
 }
 
 /// Measures every check that the lines define. An interrupt drops the attempts in flight, so after one a check is held
 /// only to lost records and failures before the fault.
-pub(in crate::verify) fn measure(lines: &[Line], phases: Phases, is_interrupted: bool) -> Findings {
+pub(crate) fn measure(lines: &[Line], phases: Phases, is_interrupted: bool) -> Findings {
     let mut all = Findings::default();
     for line in lines {
         let Line::Check(definition) = line else {

@@ -1,11 +1,11 @@
 //! The lines of `checks.jsonl`.
 
+use regent_model::config::{FailureShare, without_credentials};
+use regent_model::text::printable;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{FailureShare, without_credentials};
-use crate::text::printable;
-use crate::verify::clock::Moment;
-use crate::verify::sample::SLOW;
+use crate::clock::Moment;
+use crate::sample::SLOW;
 
 /// The outcome of an attempt that succeeded.
 pub(super) const GOOD: &str = "good";
@@ -19,7 +19,7 @@ pub(super) const MAX_DETAIL: usize = 400;
 /// One line of `checks.jsonl`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
-pub(in crate::verify) enum Line {
+pub(crate) enum Line {
     Check(Definition),
     /// The check has succeeded steadily. A failure from here to the fault makes the run void.
     Ready {
@@ -47,58 +47,58 @@ pub(in crate::verify) enum Line {
 
 /// A check as the run used it. It holds no credentials and no arguments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::verify) struct Definition {
-    pub(in crate::verify) name: String,
+pub(crate) struct Definition {
+    pub(crate) name: String,
     /// `http`, `tcp`, `exec` or `ledger`.
-    pub(in crate::verify) kind: String,
+    pub(crate) kind: String,
     /// The URL, the address or the program.
-    pub(in crate::verify) target: String,
-    pub(in crate::verify) every_ms: u64,
-    pub(in crate::verify) timeout_ms: u64,
-    pub(in crate::verify) budget_ms: Option<u64>,
-    pub(in crate::verify) failures: Option<FailureShare>,
+    pub(crate) target: String,
+    pub(crate) every_ms: u64,
+    pub(crate) timeout_ms: u64,
+    pub(crate) budget_ms: Option<u64>,
+    pub(crate) failures: Option<FailureShare>,
 }
 
 /// One request, connection or command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::verify) struct Attempt {
-    pub(in crate::verify) check: String,
+pub(crate) struct Attempt {
+    pub(crate) check: String,
     /// The node on which its connections started, or `host`. Empty if there was none.
-    pub(in crate::verify) from: String,
+    pub(crate) from: String,
     #[serde(rename = "start_us")]
-    pub(in crate::verify) start: Moment,
+    pub(crate) start: Moment,
     #[serde(rename = "end_us")]
-    pub(in crate::verify) end: Moment,
+    pub(crate) end: Moment,
     /// `good`, `unobserved`, or the cause of the failure: `timeout`, `refused`, `dns`, `http503`, `exit1`…
-    pub(in crate::verify) outcome: String,
+    pub(crate) outcome: String,
     /// The error message, or the end of a failed command's output.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(in crate::verify) detail: String,
+    pub(crate) detail: String,
     /// The number that a ledger's `write` command was given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::verify) number: Option<u64>,
+    pub(crate) number: Option<u64>,
 }
 
 impl Attempt {
-    pub(in crate::verify) fn is_good(&self) -> bool {
+    pub(crate) fn is_good(&self) -> bool {
         self.outcome == GOOD
     }
 
-    pub(in crate::verify) fn is_observed(&self) -> bool {
+    pub(crate) fn is_observed(&self) -> bool {
         self.outcome != UNOBSERVED
     }
 
-    pub(in crate::verify) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.is_observed() && !self.is_good()
     }
 
     /// Whether it succeeded after more than a second.
-    pub(in crate::verify) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.is_good() && self.end.since(self.start) > SLOW
     }
 
     /// The detail, or else the outcome, safe to print.
-    pub(in crate::verify) fn why(&self) -> String {
+    pub(crate) fn why(&self) -> String {
         match self.detail.is_empty() {
             true => printable(&self.outcome, MAX_DETAIL),
             false => printable(&self.detail, MAX_DETAIL),

@@ -75,19 +75,19 @@ pub struct CheckLedger {
 
 impl CheckReport {
     /// Whether the outage did not end, or exceeded the budget.
-    pub(in crate::verify) fn is_over_budget(&self) -> bool {
+    pub(crate) fn is_over_budget(&self) -> bool {
         let exceeds = |ms: f64| self.budget_ms.is_some_and(|budget| ms > budget as f64);
         self.outage_ms.is_none_or(exceeds)
     }
 
     /// Whether more attempts failed than the check allows.
-    pub(in crate::verify) fn fails_too_often(&self) -> bool {
+    pub(crate) fn fails_too_often(&self) -> bool {
         self.failed_limit
             .is_some_and(|limit| self.failed_share > limit)
     }
 
     /// The number of acknowledged records that were lost.
-    pub(in crate::verify) fn lost(&self) -> u64 {
+    pub(crate) fn lost(&self) -> u64 {
         self.ledger.as_ref().map_or(0, |ledger| ledger.lost)
     }
 }

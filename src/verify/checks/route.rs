@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use regent_infra::host::network;
+use regent_infra::node::{Tunnel, TunnelError};
+use regent_model::config::HostPort;
+use regent_model::name::NodeName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
 
 use super::dns;
 use super::record::{Failure, UNOBSERVED};
-use crate::config::HostPort;
-use crate::infra::host::network;
-use crate::infra::node::{Tunnel, TunnelError};
-use crate::name::NodeName;
 
 /// A TCP connection, or TLS over one.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ipnet::Ipv4Net;
+use regent_model::config::{CheckSpec, Limit, without_credentials};
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -16,11 +20,7 @@ use super::route::Resolver;
 use super::surroundings::Surroundings;
 use super::vantage::Vantages;
 use super::{Check, Checks, origins};
-use crate::config::{CheckSpec, Limit, without_credentials};
-use crate::event::Events;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::verify::clock::Moment;
+use crate::clock::Moment;
 
 /// How long a check must succeed before the load starts. It exceeds the default timeout of a request, so that one that
 /// hangs is noticed.
@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The checks of a run in progress. Dropping it stops them, and kills their commands.
-pub(in crate::verify) struct Running {
+pub(crate) struct Running {
     checks: Vec<Arc<Active>>,
     shared: Arc<Shared>,
     schedules: JoinSet<()>,
@@ -70,10 +70,7 @@ struct Ending {
 
 impl Running {
     /// Starts every check. Call it on the lab's runtime.
-    pub(in crate::verify) fn start(
-        checks: &Checks,
-        surroundings: Surroundings<'_>,
-    ) -> Result<Self, String> {
+    pub(crate) fn start(checks: &Checks, surroundings: Surroundings<'_>) -> Result<Self, String> {
         let (plan, clock) = (surroundings.plan, surroundings.recorder.clock);
         if let Some(unknown) = checks.unknown_origin(plan) {
             return Err(unknown);
@@ -129,14 +126,14 @@ impl Running {
     }
 
     /// Waits up to `limit` until every check succeeds steadily, and returns whether all do.
-    pub(in crate::verify) async fn await_ready(&self, limit: Duration, events: &Events) -> bool {
+    pub(crate) async fn await_ready(&self, limit: Duration, events: &Events) -> bool {
         let each = self.checks.iter();
         let ready = join_all(each.map(|check| check.await_ready(limit, events))).await;
         !ready.contains(&false)
     }
 
     /// Whether a check has failed since it was ready.
-    pub(in crate::verify) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.checks.iter().any(|check| {
             let log = check.log();
             let is_late = |attempt: &Attempt| log.ready.is_some_and(|at| attempt.start >= at);
@@ -145,7 +142,7 @@ impl Running {
     }
 
     /// Moves the checks off the nodes that are about to be hit, and waits until each has made an attempt from elsewhere.
-    pub(in crate::verify) async fn avoid(&self, hit: BTreeSet<NodeName>) {
+    pub(crate) async fn avoid(&self, hit: BTreeSet<NodeName>) {
         let vantages = &self.shared.vantages;
         let node_of = |check: &Active| vantages.current(&check.attempter.origins).cloned();
         let before: Vec<_> = self.checks.iter().map(|check| node_of(check)).collect();
@@ -159,13 +156,13 @@ impl Running {
     }
 
     /// Lets the checks use every node again.
-    pub(in crate::verify) fn release(&self) {
+    pub(crate) fn release(&self) {
         self.shared.vantages.exclude(BTreeSet::new());
     }
 
     /// Ends the measurement now. Each check goes on until it succeeds, but at most for `grace`, or for the rest of its
     /// budget if that is longer.
-    pub(in crate::verify) fn wind_down(&self, grace: Duration, events: &Events) {
+    pub(crate) fn wind_down(&self, grace: Duration, events: &Events) {
         let at = self.shared.clock.now();
         for check in &self.checks {
             check.ending.get_or_init(|| Ending { at, grace });
@@ -180,18 +177,18 @@ impl Running {
     }
 
     /// Waits until every check has wound down. It can be cancelled and called again.
-    pub(in crate::verify) async fn stopped(&mut self) {
+    pub(crate) async fn stopped(&mut self) {
         while self.schedules.join_next().await.is_some() {}
     }
 
     /// Lists the records of every ledger. A command that fails is repeated for up to `limit`.
-    pub(in crate::verify) async fn list_ledgers(&self, limit: Duration) {
+    pub(crate) async fn list_ledgers(&self, limit: Duration) {
         let ledgers = self.checks.iter().filter(|check| check.is_ledger());
         join_all(ledgers.map(|check| check.list_at_last(limit))).await;
     }
 
     /// Stops the checks, and returns the evidence.
-    pub(in crate::verify) fn into_lines(self) -> Vec<Line> {
+    pub(crate) fn into_lines(self) -> Vec<Line> {
         let mut lines = Vec::new();
         for check in &self.checks {
             let mut log = std::mem::take(&mut *check.log());

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 
 use camino::Utf8PathBuf;
+use regent_infra::node::Node;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 
-use crate::event::chain;
-use crate::infra::node::Node;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::verify::in_cluster_probes::service_address;
-use crate::verify::observe::Recorder;
-use crate::verify::scenario::{Fault, Scenario, Target};
+use crate::in_cluster_probes::service_address;
+use crate::observe::Recorder;
+use crate::scenario::{Fault, Scenario, Target};
 
 /// What checks need from the cluster and the run.
-pub(in crate::verify) struct Surroundings<'a> {
+pub(crate) struct Surroundings<'a> {
     pub(super) plan: &'a Plan,
     /// The nodes that run pods, in order of preference.
     pub(super) nodes: Vec<Node>,
@@ -27,7 +27,7 @@ pub(in crate::verify) struct Surroundings<'a> {
 
 impl<'a> Surroundings<'a> {
     /// Prefers the role that the scenario is unlikely to hit, so that checks seldom move before the fault.
-    pub(in crate::verify) fn of(
+    pub(crate) fn of(
         site: &'a Site,
         scenario: &Scenario,
         recorder: &Recorder,

@@ -6,16 +6,16 @@ mod servers;
 use std::time::Duration;
 
 use camino::Utf8Path;
+use regent_model::config::load_checks;
+use regent_model::event::Events;
+use regent_model::fixture::planned;
 use tempfile::TempDir;
 
 use self::servers::{Cluster, web};
 use super::*;
-use crate::config::load_checks;
-use crate::event::Events;
-use crate::plan::derive::tests::planned;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Phases;
-use crate::verify::observation::Occurrence;
+use crate::clock::Moment;
+use crate::evidence::Phases;
+use crate::observation::Occurrence;
 
 fn path(directory: &TempDir) -> &Utf8Path {
     Utf8Path::from_path(directory.path()).unwrap()
@@ -48,7 +48,7 @@ async fn finish(
     let phases = Phases {
         fault: Some(fault),
         end: cluster.recorder.clock.now(),
-        ..crate::verify::fixture::evidence().run.phases
+        ..crate::fixture::evidence().run.phases
     };
     let lines = running.into_lines();
     let found = measure(&lines, phases, false);

@@ -3,18 +3,19 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
+use regent_model::event::abridged;
+
 use super::report::CheckReport;
-use crate::event::abridged;
-use crate::verify::budget::ENDLESS;
-use crate::verify::evidence::INTERRUPTED;
-use crate::verify::summary::seconds;
-use crate::verify::verdict::Verdict;
+use crate::budget::ENDLESS;
+use crate::evidence::INTERRUPTED;
+use crate::summary::seconds;
+use crate::verdict::Verdict;
 
 /// The number of checks that a headline names.
 const IN_HEADLINE: usize = 3;
 
 /// The checks that were measured: none if there was no fault and no command.
-pub(in crate::verify) fn measured(verdict: &Verdict) -> &[CheckReport] {
+pub(crate) fn measured(verdict: &Verdict) -> &[CheckReport] {
     match verdict.phases.fault {
         Some(_) => &verdict.checks,
         None => &[],
@@ -22,7 +23,7 @@ pub(in crate::verify) fn measured(verdict: &Verdict) -> &[CheckReport] {
 }
 
 /// `API ` if a ledger check makes writes too, so that the API's writes must be told from them. Otherwise empty.
-pub(in crate::verify) fn api_prefix(verdict: &Verdict) -> &'static str {
+pub(crate) fn api_prefix(verdict: &Verdict) -> &'static str {
     match verdict.checks.iter().any(|check| check.ledger.is_some()) {
         true => "API ",
         false => "",
@@ -30,7 +31,7 @@ pub(in crate::verify) fn api_prefix(verdict: &Verdict) -> &'static str {
 }
 
 /// A check's outage. One that was only partly observed is a lower bound.
-pub(in crate::verify) fn outage(check: &CheckReport) -> String {
+pub(crate) fn outage(check: &CheckReport) -> String {
     match (check.outage_ms, check.unobserved_ms > 0.0) {
         (None, _) => ENDLESS.to_owned(),
         (Some(0.0), true) => "unknown".to_owned(),
@@ -40,7 +41,7 @@ pub(in crate::verify) fn outage(check: &CheckReport) -> String {
 }
 
 /// A check's result in a few words: `shop outage 1.20 s`, `db no outage`, `orders no outage with 2 of 90 records lost`.
-pub(in crate::verify) fn brief(check: &CheckReport) -> String {
+pub(crate) fn brief(check: &CheckReport) -> String {
     let outage = match check.outage_ms {
         Some(0.0) if check.unobserved_ms == 0.0 => "no outage".to_owned(),
         None => "did not recover".to_owned(),
@@ -63,7 +64,7 @@ pub(in crate::verify) fn brief(check: &CheckReport) -> String {
 }
 
 /// The checks in one line, those that did not hold first. None without checks.
-pub(in crate::verify) fn overview(verdict: &Verdict) -> Option<String> {
+pub(crate) fn overview(verdict: &Verdict) -> Option<String> {
     let mut checks: Vec<_> = measured(verdict).iter().collect();
     checks.sort_by_key(|check| check.held);
     let results: Vec<_> = checks.into_iter().map(brief).collect();
@@ -71,7 +72,7 @@ pub(in crate::verify) fn overview(verdict: &Verdict) -> Option<String> {
 }
 
 /// A table for a terminal, with the notes and an empty line after it. Empty without checks.
-pub(in crate::verify) fn table(verdict: &Verdict) -> String {
+pub(crate) fn table(verdict: &Verdict) -> String {
     let checks = measured(verdict);
     let Some(width) = checks.iter().map(|it| it.name.chars().count()).max() else {
         return String::new();
@@ -111,7 +112,7 @@ pub(in crate::verify) fn table(verdict: &Verdict) -> String {
 }
 
 /// What the table cannot show: partial failures, an outage that the revert ended, unobserved time, and the ledgers.
-pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
+pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     let (checks, mut notes) = (measured(verdict), Vec::new());
     let phases = verdict.phases;
     let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
@@ -178,6 +179,6 @@ fn ended_elsewhere(verdict: &Verdict, outage: &Range<f64>) -> bool {
 }
 
 /// The name of a check's outage in series and comparisons.
-pub(in crate::verify) fn figure_name(check: &str) -> String {
+pub(crate) fn figure_name(check: &str) -> String {
     format!("check {check}: outage")
 }

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use regent_infra::node::{Node, Tunnel};
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+
 use super::record::{Failure, UNOBSERVED};
 use super::route::{Resolver, Route};
-use crate::event::chain;
-use crate::infra::node::{Node, Tunnel};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::verify::clock::Moment;
-use crate::verify::observation::{Observation, Occurrence};
-use crate::verify::observe::Recorder;
+use crate::clock::Moment;
+use crate::observation::{Observation, Occurrence};
+use crate::observe::Recorder;
 
 /// After a failed attempt, its node has this long to show that it is alive.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

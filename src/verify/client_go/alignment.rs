@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_model::node_time;
+
 use super::{Event, What};
-use crate::node_time;
-use crate::verify::clock::{Moment, micros};
-use crate::verify::evidence::Phases;
-use crate::verify::history::{Fate, Write};
+use crate::clock::{Moment, micros};
+use crate::evidence::Phases;
+use crate::history::{Fate, Write};
 
 /// The last part of the load, whose writes show how far the clocks have drifted apart.
 const LAST: Duration = Duration::from_secs(5);
@@ -105,7 +106,7 @@ fn quickest(events: &[Event], writes: &BTreeMap<u64, &Write>, rate: f64) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::fixture::evidence;
+    use crate::fixture::evidence;
 
     /// Returns the greatest error in microseconds, if the probe's clock has this `speed` and starts 7 s earlier. Every
     /// delivery arrives with its write's response, except that those from 55 s on are late by `stale_us`.

@@ -1,21 +1,21 @@
 //! Adds the client-go probe to the fixture's good run, in which m2 loses power after 10 s and starts again 30 s later.
 
 use super::{Event, Record, What};
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Evidence;
-use crate::verify::fixture::{FAULT, evidence};
-use crate::verify::history::Fate;
+use crate::clock::Moment;
+use crate::evidence::Evidence;
+use crate::fixture::{FAULT, evidence};
+use crate::history::Fate;
 
-pub(in crate::verify) const S: u64 = 1_000_000;
+pub(crate) const S: u64 = 1_000_000;
 
 /// The informer on m2 reconnects to m1.
-pub(in crate::verify) const RECONNECTED: Moment = Moment(43 * S);
+pub(crate) const RECONNECTED: Moment = Moment(43 * S);
 
 /// The standby on m3 takes over from the leader on m2.
-pub(in crate::verify) const ELECTED: Moment = Moment(26 * S);
+pub(crate) const ELECTED: Moment = Moment(26 * S);
 
 /// The good run with three controllers, whose informers get each write 2 ms after its response.
-pub(in crate::verify) fn with_client_go() -> Evidence {
+pub(crate) fn with_client_go() -> Evidence {
     let mut evidence = evidence();
     let until = Moment(evidence.run.phases.end.0 + S);
     let mut events = Vec::new();
@@ -69,11 +69,7 @@ pub(in crate::verify) fn with_client_go() -> Evidence {
 }
 
 /// Changes the events of one controller, and removes those for which `change` returns false.
-pub(in crate::verify) fn edit(
-    evidence: &mut Evidence,
-    controller: &str,
-    change: impl Fn(&mut Event) -> bool,
-) {
+pub(crate) fn edit(evidence: &mut Evidence, controller: &str, change: impl Fn(&mut Event) -> bool) {
     let records = &mut evidence.optional.client_go;
     records.retain_mut(|record| match record {
         Record::Event(event) if event.controller.as_str() == controller => change(event),
@@ -86,7 +82,7 @@ pub(in crate::verify) fn edit(
 }
 
 /// Delays the deliveries of one informer from `from` until `to`.
-pub(in crate::verify) fn stall(evidence: &mut Evidence, controller: &str, from: u64, to: u64) {
+pub(crate) fn stall(evidence: &mut Evidence, controller: &str, from: u64, to: u64) {
     edit(evidence, controller, |event| {
         if matches!(event.what, What::Seen { .. }) && (from..to).contains(&event.at.0) {
             event.at = Moment(to);

@@ -1,15 +1,16 @@
 //! Parses the probe's log.
 
+use regent_model::name::NodeName;
+
 use super::alignment::Alignment;
 use super::{Event, Record, What};
-use crate::name::NodeName;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Phases;
-use crate::verify::history::Write;
+use crate::clock::Moment;
+use crate::evidence::Phases;
+use crate::history::Write;
 
 /// Why a log gives no measurements.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::verify) enum LogError {
+pub(crate) enum LogError {
     #[error("the start of its log is missing")]
     NoStart,
     #[error("its container restarted")]
@@ -122,8 +123,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::verify::fixture::evidence;
-    use crate::verify::history::Fate;
+    use crate::fixture::evidence;
+    use crate::history::Fate;
 
     fn servers() -> Vec<NodeName> {
         ["m1", "m2"].map(|name| name.parse().unwrap()).to_vec()

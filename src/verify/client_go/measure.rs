@@ -3,35 +3,36 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use regent_model::name::NodeName;
+use regent_model::text::printable;
+
 use super::{ClientGoFigure, ClientGoReport, Event, MAX_REASON, Record, What};
-use crate::name::NodeName;
-use crate::text::printable;
-use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::Evidence;
-use crate::verify::history::{Fate, Write};
-use crate::verify::outage::Window;
-use crate::verify::sample::{Probe, SLOW};
+use crate::clock::{Moment, millis};
+use crate::evidence::Evidence;
+use crate::history::{Fate, Write};
+use crate::outage::Window;
+use crate::sample::{Probe, SLOW};
 
 /// A leader renews its Lease every 2 s. One that has missed two renewals when the log ends counts as lost.
 const OVERDUE: Duration = Duration::from_secs(5);
 
 /// One informer or election: its figure, and every period in which it was stale or had no leader.
 #[derive(Debug)]
-pub(in crate::verify) struct Measured {
-    pub(in crate::verify) figure: ClientGoFigure,
-    pub(in crate::verify) periods: Vec<Window>,
+pub(crate) struct Measured {
+    pub(crate) figure: ClientGoFigure,
+    pub(crate) periods: Vec<Window>,
 }
 
 /// The measurements of a probe that ran throughout.
 #[derive(Debug)]
-pub(in crate::verify) struct Measurements {
+pub(crate) struct Measurements {
     node: NodeName,
-    pub(in crate::verify) informers: Vec<Measured>,
-    pub(in crate::verify) elections: Vec<Measured>,
+    pub(crate) informers: Vec<Measured>,
+    pub(crate) elections: Vec<Measured>,
 }
 
 /// Returns the verdict's report. None if the run had no fault or command, or is from a release without the probe.
-pub(in crate::verify) fn report(evidence: &Evidence) -> Option<ClientGoReport> {
+pub(crate) fn report(evidence: &Evidence) -> Option<ClientGoReport> {
     let figures = |all: Vec<Measured>| all.into_iter().map(|it| it.figure).collect();
     Some(match measure(evidence)? {
         Ok(measured) => ClientGoReport {
@@ -48,7 +49,7 @@ pub(in crate::verify) fn report(evidence: &Evidence) -> Option<ClientGoReport> {
 }
 
 /// Like [`report`], with every period. The error says why nothing was measured.
-pub(in crate::verify) fn measure(evidence: &Evidence) -> Option<Result<Measurements, String>> {
+pub(crate) fn measure(evidence: &Evidence) -> Option<Result<Measurements, String>> {
     let (records, phases) = (&evidence.optional.client_go, evidence.run.phases);
     let fault = phases.fault?;
     let (node, controllers, until, clock_error_us) = match records.first()? {

@@ -1,12 +1,11 @@
 //! The Kubernetes objects of the client-go probe.
 
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
-use crate::name::NodeName;
-use crate::plan::Plan;
-
 /// The name of every object but the Leases, which start with it.
-pub(in crate::verify) const NAME: &str = "regent-client-go";
+pub(crate) const NAME: &str = "regent-client-go";
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
@@ -94,8 +93,9 @@ fn daemon_set(plan: &Plan, namespace: &str, nodes: &[NodeName], image: &str) -> 
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn the_pods_may_update_only_their_own_leases() {

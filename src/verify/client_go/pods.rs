@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use regent_infra::node::NodeError;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_reconcile::{self as reconcile, ReconcileError};
+use regent_store::image::{ClientGoProbe, ImageError, NodeImage};
 
 use super::Record;
 use super::log::{Log, LogError};
 use super::objects::{NAME, objects};
-use crate::infra::node::NodeError;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::reconcile::{self, ReconcileError};
-use crate::store::image::{ClientGoProbe, ImageError, NodeImage};
-use crate::verify::api::{Api, ApiError};
-use crate::verify::evidence::Phases;
-use crate::verify::history::Write;
-use crate::verify::in_cluster_probes::whole_log;
-use crate::verify::scenario::{Fault, Target};
+use crate::api::{Api, ApiError};
+use crate::evidence::Phases;
+use crate::history::Write;
+use crate::in_cluster_probes::whole_log;
+use crate::scenario::{Fault, Target};
 
 /// The pods start together with the other probe pods, and are usually ready when those are.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ const MAX_READS: usize = 10;
 
 /// Why the client-go probe measured nothing.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::verify) enum ClientGoError {
+pub(crate) enum ClientGoError {
     #[error("the store does not have its image; `regent store build` adds it")]
     NoImage,
     #[error(transparent)]
@@ -56,11 +56,7 @@ pub(in crate::verify) enum ClientGoError {
 
 /// Chooses the nodes that get a pod, workers first. A pod on a node that is hit shows nothing about client-go, so there
 /// is a spare one unless the first node is certainly spared. `with_command` is true if a command runs as well.
-pub(in crate::verify) fn placement(
-    plan: &Plan,
-    fault: &Fault,
-    with_command: bool,
-) -> Vec<NodeName> {
+pub(crate) fn placement(plan: &Plan, fault: &Fault, with_command: bool) -> Vec<NodeName> {
     let target = match fault {
         Fault::Node { target, .. } => Some(target),
         Fault::RestartLoadBalancer | Fault::Command(_) => None,
@@ -84,16 +80,16 @@ pub(in crate::verify) fn placement(
 }
 
 /// The probe's pods in one run.
-pub(in crate::verify) struct Pods<'a> {
-    pub(in crate::verify) site: &'a Site,
-    pub(in crate::verify) namespace: &'a str,
+pub(crate) struct Pods<'a> {
+    pub(crate) site: &'a Site,
+    pub(crate) namespace: &'a str,
     /// The result of [`placement`].
-    pub(in crate::verify) nodes: Vec<NodeName>,
+    pub(crate) nodes: Vec<NodeName>,
 }
 
 impl Pods<'_> {
     /// Imports the image and creates the objects, without waiting for the pods.
-    pub(in crate::verify) async fn create(&self, api: &Api) -> Result<(), ClientGoError> {
+    pub(crate) async fn create(&self, api: &Api) -> Result<(), ClientGoError> {
         let (site, image) = (self.site, self.site.lab.record().image);
         let store = image.as_ref().and_then(NodeImage::store);
         let (store, first) = store
@@ -111,7 +107,7 @@ impl Pods<'_> {
     }
 
     /// Waits until every controller of every pod has a synced informer, a leader and a standby.
-    pub(in crate::verify) async fn await_ready(&self, api: &Api) -> Result<(), ClientGoError> {
+    pub(crate) async fn await_ready(&self, api: &Api) -> Result<(), ClientGoError> {
         let all_ready = async {
             let each = self.nodes.iter().map(|node| self.await_pod(node));
             try_join_all(each).await.map(drop)
@@ -139,7 +135,7 @@ impl Pods<'_> {
     }
 
     /// Returns the records of the first usable pod on a node that was not `hit`.
-    pub(in crate::verify) async fn read(
+    pub(crate) async fn read(
         &self,
         hit: &BTreeSet<NodeName>,
         writes: &[Write],
@@ -194,9 +190,10 @@ impl Pods<'_> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
-    use crate::verify::Scenario;
+    use crate::Scenario;
 
     #[test]
     fn a_pod_runs_where_the_fault_does_not_hit() {

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use super::{ClientGoFigure, ClientGoReport, worst};
-use crate::verify::sample::SLOW;
-use crate::verify::summary::{resolution, seconds};
-use crate::verify::verdict::Verdict;
+use crate::sample::SLOW;
+use crate::summary::{resolution, seconds};
+use crate::verdict::Verdict;
 
 /// One figure in words.
 #[derive(Debug, Serialize)]
-pub(in crate::verify) struct Cell {
+pub(crate) struct Cell {
     length: String,
     resolution: String,
     /// When the period began and where the client went, if it lasted for over a second.
@@ -20,7 +20,7 @@ pub(in crate::verify) struct Cell {
 
 /// The informer and the election of the controllers on one API server, or on a group of them.
 #[derive(Debug, Serialize)]
-pub(in crate::verify) struct Row {
+pub(crate) struct Row {
     server: String,
     cells: [Cell; 2],
 }
@@ -30,7 +30,7 @@ fn is_long(figure: &ClientGoFigure) -> bool {
 }
 
 /// Formats a figure's length, as a lower bound if it did not end.
-pub(in crate::verify) fn length(figure: &ClientGoFigure) -> String {
+pub(crate) fn length(figure: &ClientGoFigure) -> String {
     match figure.ended {
         true => seconds(figure.length_ms),
         false => format!("over {}", seconds(figure.length_ms)),
@@ -59,7 +59,7 @@ fn cell(figure: Option<&ClientGoFigure>) -> Cell {
 }
 
 /// Returns one row for each controller.
-pub(in crate::verify) fn rows(report: &ClientGoReport) -> Vec<Row> {
+pub(crate) fn rows(report: &ClientGoReport) -> Vec<Row> {
     let both = report.informers.iter().zip(&report.elections);
     let row = |(informer, election): (&ClientGoFigure, &ClientGoFigure)| {
         let name = |it: &ClientGoFigure| match it.hit {
@@ -97,7 +97,7 @@ fn groups(report: &ClientGoReport) -> Vec<Row> {
 }
 
 /// Returns the table for a terminal, which starts with an empty line. Empty if nothing was measured.
-pub(in crate::verify) fn table(verdict: &Verdict) -> String {
+pub(crate) fn table(verdict: &Verdict) -> String {
     let mut text = String::new();
     let rows = verdict.client_go.as_ref().map(groups).unwrap_or_default();
     if rows.is_empty() {
@@ -124,7 +124,7 @@ pub(in crate::verify) fn table(verdict: &Verdict) -> String {
 }
 
 /// Explains an informer that stayed stale for longer than the run could show, and what shortens that.
-pub(in crate::verify) fn advice(verdict: &Verdict) -> Option<String> {
+pub(crate) fn advice(verdict: &Verdict) -> Option<String> {
     let figure = worst(&verdict.client_go.as_ref()?.informers, true)?;
     let until = match (figure.outlasted_fault, figure.ended) {
         _ if verdict.operation.is_some() => return None,
@@ -140,7 +140,7 @@ pub(in crate::verify) fn advice(verdict: &Verdict) -> Option<String> {
 }
 
 /// Describes the controller with the stalest informer in one sentence. None if no informer was stale for over a second.
-pub(in crate::verify) fn sentence(verdict: &Verdict) -> Option<String> {
+pub(crate) fn sentence(verdict: &Verdict) -> Option<String> {
     let report = verdict.client_go.as_ref()?;
     let both = report.informers.iter().zip(&report.elections);
     let (informer, election) = both.max_by(|a, b| a.0.order(b.0))?;
@@ -155,13 +155,13 @@ pub(in crate::verify) fn sentence(verdict: &Verdict) -> Option<String> {
 }
 
 /// Says why the probe measured nothing.
-pub(in crate::verify) fn missing(verdict: &Verdict) -> Option<String> {
+pub(crate) fn missing(verdict: &Verdict) -> Option<String> {
     let why = verdict.client_go.as_ref()?.unavailable.as_ref()?;
     Some(format!("note: the client-go probe measured nothing: {why}"))
 }
 
 /// Returns the figures for a series or a comparison, with None for those that did not end.
-pub(in crate::verify) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
+pub(crate) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     let Some(report) = &verdict.client_go else {
         return Vec::new();
     };
@@ -180,10 +180,10 @@ pub(in crate::verify) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::client_go::Record;
-    use crate::verify::client_go::fixture::{edit, with_client_go};
-    use crate::verify::fixture::{FAULT, evidence};
-    use crate::verify::{Baseline, brief, judge, series, summary};
+    use crate::client_go::Record;
+    use crate::client_go::fixture::{edit, with_client_go};
+    use crate::fixture::{FAULT, evidence};
+    use crate::{Baseline, brief, judge, series, summary};
 
     #[test]
     fn the_terminal_shows_both_groups_with_their_resolution() {

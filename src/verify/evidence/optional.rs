@@ -10,8 +10,8 @@ macro_rules! optional_files {
     ($($(#[$doc:meta])* $field:ident: $line:ty = $name:literal,)*) => {
         /// The lines of each optional file. A file that the run lacks has none.
         #[derive(Debug, Clone, Default, PartialEq)]
-        pub(in crate::verify) struct OptionalFiles {
-            $($(#[$doc])* pub(in crate::verify) $field: Vec<$line>,)*
+        pub(crate) struct OptionalFiles {
+            $($(#[$doc])* pub(crate) $field: Vec<$line>,)*
         }
 
         impl OptionalFiles {
@@ -34,11 +34,11 @@ macro_rules! optional_files {
 
 optional_files! {
     /// The attempts of the user's checks.
-    checks: crate::verify::checks::Line = "checks.jsonl",
+    checks: crate::checks::Line = "checks.jsonl",
     /// What the client-go probe saw.
-    client_go: crate::verify::client_go::Record = "client-go.jsonl",
+    client_go: crate::client_go::Record = "client-go.jsonl",
     /// The extra samples around the fault.
     dense: regent_load::Sample = "dense.jsonl",
     /// The states of the user's objects.
-    workloads: crate::verify::workload_impact::Line = "workloads.jsonl",
+    workloads: crate::workload_impact::Line = "workloads.jsonl",
 }

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use regent_load::Load;
+use regent_model::config::FailureShare;
+use regent_model::name::{ClusterName, NodeName};
 use serde::{Deserialize, Serialize};
 
-use crate::config::FailureShare;
-use crate::name::{ClusterName, NodeName};
-use crate::verify::budget::Budget;
-use crate::verify::clock::Moment;
-use crate::verify::observation::{Observation, Occurrence};
-use crate::verify::operation::OperationRecord;
-use crate::verify::sample::SLOW;
-use crate::verify::scenario::Scenario;
-use crate::verify::workload_impact::WorkloadBudgets;
-use regent_load::Load;
+use crate::budget::Budget;
+use crate::clock::Moment;
+use crate::observation::{Observation, Occurrence};
+use crate::operation::OperationRecord;
+use crate::sample::SLOW;
+use crate::scenario::Scenario;
+use crate::workload_impact::WorkloadBudgets;
 
 /// The start of every reason that an interrupt gives. Stored evidence has this text.
-pub(in crate::verify) const INTERRUPTED: &str = "the run was interrupted";
+pub(crate) const INTERRUPTED: &str = "the run was interrupted";
 
 /// A run's fault, timing and conditions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -75,7 +75,7 @@ pub struct RunRecord {
 impl RunRecord {
     /// Records a reason that makes the run void, such as an interrupt. Before the fault it is stored as the reason why
     /// none was injected.
-    pub(in crate::verify) fn void(&mut self, why: impl Into<String>) {
+    pub(crate) fn void(&mut self, why: impl Into<String>) {
         let told = match self.phases.fault {
             Some(_) => &mut self.violations,
             None => &mut self.trouble,
@@ -84,19 +84,14 @@ impl RunRecord {
     }
 
     /// Whether a signal ended the run early.
-    pub(in crate::verify) fn is_interrupted(&self) -> bool {
+    pub(crate) fn is_interrupted(&self) -> bool {
         let mut reasons = self.trouble.iter().chain(&self.violations);
         reasons.any(|why| why.starts_with(INTERRUPTED))
     }
 
     /// Records the chosen fault and its targets. `nothing_moves` means that the target has no test pod, so rescheduling
     /// is not measured.
-    pub(in crate::verify) fn choose(
-        &mut self,
-        fault: FaultRecord,
-        scenario: &Scenario,
-        nothing_moves: bool,
-    ) {
+    pub(crate) fn choose(&mut self, fault: FaultRecord, scenario: &Scenario, nothing_moves: bool) {
         self.fault = fault;
         if nothing_moves {
             self.workload = None;
@@ -110,7 +105,7 @@ impl RunRecord {
     }
 
     /// The end of the disruption: the command's exit, or the start of healing.
-    pub(in crate::verify) fn over(&self) -> Moment {
+    pub(crate) fn over(&self) -> Moment {
         let over = match self.operation {
             Some(_) => self.phases.applied,
             None => self.phases.heal,
@@ -120,7 +115,7 @@ impl RunRecord {
 
     /// The nodes that are exempt from availability checks: the fault's targets, and nodes that a command started or
     /// stopped.
-    pub(in crate::verify) fn hit(&self, events: &[Observation]) -> BTreeSet<NodeName> {
+    pub(crate) fn hit(&self, events: &[Observation]) -> BTreeSet<NodeName> {
         let from = match self.operation {
             Some(_) => self.phases.fault,
             None => self.phases.command,
@@ -163,7 +158,7 @@ pub struct FaultRecord {
 
 impl FaultRecord {
     /// The record of a scenario before its target is resolved.
-    pub(in crate::verify) fn of(scenario: &Scenario, words: String) -> Self {
+    pub(crate) fn of(scenario: &Scenario, words: String) -> Self {
         Self {
             kind: scenario.kind().to_owned(),
             target: scenario.target(),
@@ -177,7 +172,7 @@ impl FaultRecord {
     }
 
     /// Adds a limitation of the run.
-    pub(in crate::verify) fn weaken(&mut self, how: &str) {
+    pub(crate) fn weaken(&mut self, how: &str) {
         self.weakness = Some(match &self.weakness {
             Some(known) => format!("{known}; {how}"),
             None => how.to_owned(),
@@ -233,18 +228,18 @@ pub struct Phases {
 
 impl Phases {
     /// Returns time zero of reports: the fault, or the start of the load if there is none.
-    pub(in crate::verify) fn origin(&self) -> Moment {
+    pub(crate) fn origin(&self) -> Moment {
         self.fault.unwrap_or(self.load)
     }
 
     /// Returns when the baseline began.
-    pub(in crate::verify) fn from(&self) -> Moment {
+    pub(crate) fn from(&self) -> Moment {
         self.baseline.unwrap_or(self.load)
     }
 
     /// Whether a request from `start` to `end` belongs to the baseline, which ends at the fault or at the start of a
     /// concurrent command. A request that had already hung for a second by then is bad in any case, and belongs to it.
-    pub(in crate::verify) fn in_baseline(&self, start: Moment, end: Moment) -> bool {
+    pub(crate) fn in_baseline(&self, start: Moment, end: Moment) -> bool {
         let known = end.min(start.after(SLOW));
         start >= self.from() && known < self.command.or(self.fault).unwrap_or(self.end)
     }
@@ -296,7 +291,7 @@ pub struct Subject {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::fixture::evidence;
+    use crate::fixture::evidence;
 
     /// Both limitations are reported.
     #[test]

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ipnet::Ipv4Net;
+use regent_infra::node::{Node, NodeError, ScriptFile, script_file};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
 use regent_load::Load;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::Plan;
+use regent_reconcile::{self as reconcile, ReconcileError};
 use serde_json::{Value, json};
 
 use super::{Dependency, Question, every, questions};
-use crate::infra::node::{Node, NodeError, ScriptFile, script_file};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::Plan;
-use crate::reconcile::{self, ReconcileError};
-use crate::verify::api::{Api, ApiError};
-use crate::verify::clock::Clock;
+use crate::api::{Api, ApiError};
+use crate::clock::Clock;
 
 /// The probe image (`images/go/probe`), which every node with regent's image has.
 const IMAGE: &str = "regent.internal/probe:1";
@@ -31,7 +31,7 @@ const LABEL: &str = "regent-inside";
 const NAME: &str = "kubernetes.default.svc";
 
 /// The timeout of a pod's request, which exceeds every budget.
-pub(in crate::verify) const GIVEN_UP: Duration = Duration::from_secs(5);
+pub(crate) const GIVEN_UP: Duration = Duration::from_secs(5);
 
 /// Idle pods start in 2 to 4 s, and a Service's rules follow within 2 s; a busy host may take ten times as long.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,7 +54,7 @@ const ALL: &str = "all";
 /// Why the probe pods could not be started or read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(in crate::verify) enum ClientsError {
+pub(crate) enum ClientsError {
     /// An API request failed.
     #[error(transparent)]
     Api(#[from] ApiError),
@@ -80,25 +80,25 @@ pub(in crate::verify) enum ClientsError {
 }
 
 /// The probe pods: one on every node that runs pods.
-pub(in crate::verify) struct Clients<'a> {
+pub(crate) struct Clients<'a> {
     site: &'a Site,
     namespace: &'a str,
 }
 
 impl<'a> Clients<'a> {
     /// The probe pods of a run.
-    pub(in crate::verify) fn of(site: &'a Site, namespace: &'a str) -> Self {
+    pub(crate) fn of(site: &'a Site, namespace: &'a str) -> Self {
         Self { site, namespace }
     }
 
     /// The nodes that have a probe pod.
-    pub(in crate::verify) fn nodes(&self) -> impl Iterator<Item = &'a NodeName> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &'a NodeName> {
         let planned = self.site.plan.nodes.iter();
         planned.filter(|node| node.joins()).map(|node| &node.name)
     }
 
     /// Creates the pods, and waits until each gets good responses from every dependency.
-    pub(in crate::verify) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
+    pub(crate) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
         let nodes = self.site.plan.nodes.iter();
         for node in nodes.filter(|node| !node.kind().has_regent_image()) {
             let given = reconcile::give_image(self.site, &node.name, IMAGE).await;
@@ -116,7 +116,7 @@ impl<'a> Clients<'a> {
 
     /// Waits until the probe pods on the returned nodes, old or recreated, get good responses. Returns the errors of
     /// those that do not.
-    pub(in crate::verify) async fn again(&self, back: &[NodeName]) -> Vec<ClientsError> {
+    pub(crate) async fn again(&self, back: &[NodeName]) -> Vec<ClientsError> {
         let there = self.nodes().filter(|node| back.contains(node));
         let served = join_all(there.map(|node| self.served(node, NEXT))).await;
         served.into_iter().filter_map(Result::err).collect()
@@ -146,7 +146,7 @@ impl<'a> Clients<'a> {
 
     /// Reads the requests of all pods except those on the nodes in `hit`. Also returns an error for each unreadable
     /// log.
-    pub(in crate::verify) async fn read(
+    pub(crate) async fn read(
         &self,
         hit: &BTreeSet<NodeName>,
         clock: &Clock,
@@ -194,7 +194,7 @@ impl<'a> Clients<'a> {
 }
 
 /// Reads the whole log of the pod that a DaemonSet has on a node. Empty if there is no such pod yet.
-pub(in crate::verify) async fn whole_log(
+pub(crate) async fn whole_log(
     site: &Site,
     node: &NodeName,
     namespace: &str,
@@ -240,7 +240,7 @@ fn settled(log: &str, node: &NodeName) -> Result<(), String> {
 
 /// An address of the cluster's Services, counted from the first of their range: kubeadm gives the first to the API and
 /// the tenth to DNS.
-pub(in crate::verify) fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
+pub(crate) fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(range.network().to_bits().saturating_add(number))
 }
 
@@ -291,9 +291,10 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::process::{Command, Stdio};
 
+    use regent_model::config::ClusterSpec;
+    use regent_model::plan::derive::{self, ReferencedFiles};
+
     use super::*;
-    use crate::config::ClusterSpec;
-    use crate::plan::derive::{self, ReferencedFiles};
 
     /// The log on a node that has returned still has the responses from before the fault.
     #[test]
@@ -352,7 +353,7 @@ mod tests {
     fn a_client_asks_what_its_cluster_has() {
         let plan = derive::plan(
             &ClusterSpec::new("demo".parse().unwrap()),
-            crate::config::Driver::Lxc,
+            regent_model::config::Driver::Lxc,
             ReferencedFiles::default(),
         );
         let clients = clients(&plan, Ipv4Addr::new(10, 96, 7, 7), Load::default());

@@ -3,26 +3,26 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use regent_clients::etcd;
+use regent_infra::fault::{self, Effect, Impairment};
+use regent_infra::node::script_file;
+use regent_infra::provider::{self, DomainState};
 use regent_load::get;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::NodeRole;
 
 use super::{ANSWER_TIMEOUT, Injector, POLL_INTERVAL};
-use crate::clients::etcd;
-use crate::event::chain;
-use crate::infra::fault::{self, Effect, Impairment};
-use crate::infra::node::script_file;
-use crate::infra::provider::{self, DomainState};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::NodeRole;
-use crate::verify::evidence::Proof;
-use crate::verify::sample::Outcome;
-use crate::verify::scenario::{Fault, Scenario};
+use crate::evidence::Proof;
+use crate::sample::Outcome;
+use crate::scenario::{Fault, Scenario};
 
 /// How long a measurement on a node may take, and how long it is repeated. An emulated machine boots for a minute.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Identifies a boot: the kernel's boot ID, and the start time of PID 1, because a container shares its server's kernel.
-pub(in crate::verify) const BOOT_ID: &str =
+pub(crate) const BOOT_ID: &str =
     "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat";
 
 /// Five synced writes take longer than this on a slowed disk, which serves ten requests per second.
@@ -125,7 +125,7 @@ impl Injector<'_> {
     }
 
     /// Checks that the fault is still active. A slow disk is measured only `at_last`, because measuring keeps it busy.
-    pub(in crate::verify) async fn lasts(
+    pub(crate) async fn lasts(
         &self,
         scenario: &Scenario,
         node: &NodeName,

@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use regent_infra::fault::{self, FaultError};
+use regent_infra::provider::{DomainState, ProviderError};
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_reconcile as reconcile;
+
 use super::{ANSWER_TIMEOUT, InjectError, Injector, POLL_INTERVAL};
-use crate::infra::fault::{self, FaultError};
-use crate::infra::provider::{DomainState, ProviderError};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile;
-use crate::verify::api::Api;
-use crate::verify::observe::ready;
+use crate::api::Api;
+use crate::observe::ready;
 
 /// A node was Ready 30 to 90 s after a power cut in trials. This only ends the wait: the budget decides the verdict.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
@@ -21,7 +22,7 @@ pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 impl Injector<'_> {
     /// Reverts the fault, and waits until the node is Ready and its kubelet has renewed its lease. For a node without a
     /// kubelet, waits until it serves.
-    pub(in crate::verify) async fn revert(&self, node: &NodeName) -> Result<(), InjectError> {
+    pub(crate) async fn revert(&self, node: &NodeName) -> Result<(), InjectError> {
         let last_renewal = RefCell::new(self.api.heartbeat(node.as_str()).await.ok().flatten());
         match fault::revert(self.site, node).await {
             // The command has deleted the node, and its replacement has no fault.
@@ -42,7 +43,7 @@ impl Injector<'_> {
     }
 
     /// Waits until the node's API server and etcd member answer, and its load balancer uses every control-plane node.
-    pub(in crate::verify) async fn serving(&self, node: &NodeName) -> Result<(), InjectError> {
+    pub(crate) async fn serving(&self, node: &NodeName) -> Result<(), InjectError> {
         wait_until(node, async || self.serves(node).await).await
     }
 

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use regent_model::config::FailureShare;
+use regent_model::name::NodeName;
+
 use super::reason::{BadPodRequests, Reason, Void};
 use super::{LOAD_SHARE, is_unhealthy};
-use crate::config::FailureShare;
-use crate::name::NodeName;
-use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::{Evidence, RunRecord};
-use crate::verify::in_cluster_probes::{Dependency, Question, every};
-use crate::verify::observation::{Occurrence, Phase};
-use crate::verify::outage::{Window, longest_between};
-use crate::verify::verdict::InsideReport;
+use crate::clock::{Moment, millis};
+use crate::evidence::{Evidence, RunRecord};
+use crate::in_cluster_probes::{Dependency, Question, every};
+use crate::observation::{Occurrence, Phase};
+use crate::outage::{Window, longest_between};
+use crate::verdict::InsideReport;
 
 /// The length of the window in which the share of bad requests is measured.
 const SHARE_WINDOW: Duration = Duration::from_secs(30);
@@ -123,7 +124,7 @@ fn unanswered_share(asked: &[&Question], run: &RunRecord) -> f64 {
 }
 
 /// Names the period that [`InsideReport::unanswered_share`] covers.
-pub(in crate::verify) fn counted(of_command: bool) -> &'static str {
+pub(crate) fn counted(of_command: bool) -> &'static str {
     match of_command {
         true => "the worst 30 s of the command",
         false => "the worst 30 s of the fault",
@@ -146,12 +147,12 @@ fn unanswered(
 }
 
 /// The number of dependencies with too high a share of bad requests.
-pub(in crate::verify) fn over(reports: &BTreeMap<Dependency, InsideReport>) -> usize {
+pub(crate) fn over(reports: &BTreeMap<Dependency, InsideReport>) -> usize {
     unanswered(reports).count()
 }
 
 /// Expresses the worst excessive share of bad requests as a part of the 30 s window.
-pub(in crate::verify) fn without(reports: &BTreeMap<Dependency, InsideReport>) -> Duration {
+pub(crate) fn without(reports: &BTreeMap<Dependency, InsideReport>) -> Duration {
     let shares = unanswered(reports).map(|(_, report)| report.unanswered_share);
     SHARE_WINDOW.mul_f64(shares.fold(0.0, f64::max))
 }

@@ -4,13 +4,13 @@ mod void;
 
 use std::fmt;
 
+use regent_model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
-use crate::name::NodeName;
-use crate::verify::budget::BudgetCheck;
-use crate::verify::in_cluster_probes::Dependency;
+use crate::budget::BudgetCheck;
+use crate::in_cluster_probes::Dependency;
 
-pub(in crate::verify) use void::Void;
+pub(crate) use void::Void;
 
 /// The category of one of a verdict's reasons. Programs use it instead of the reason's wording, which may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl ReasonKind {
     /// Classifies a reason in a verdict of release 0.1.0, which stored only its wording. The texts below never change.
     ///
     /// Only the two kinds that cannot be counted from the verdict's other fields are recognized.
-    pub(in crate::verify) fn of_released(text: &str) -> Self {
+    pub(crate) fn of_released(text: &str) -> Self {
         if text.starts_with("this machine's host gave") {
             Self::BusyHost
         } else if text.contains("was not hit and yet not Ready") {
@@ -53,7 +53,7 @@ impl ReasonKind {
 
 /// One reason why a run did not pass.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::verify) enum Reason {
+pub(crate) enum Reason {
     Violation(Violation),
     /// `partial`: some requests succeeded during the measured time.
     OverBudget {
@@ -95,7 +95,7 @@ pub(in crate::verify) enum Reason {
 
 /// A broken guarantee about data.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::verify) enum Violation {
+pub(crate) enum Violation {
     /// Writes or lists, by name, that have the defect which `what` describes.
     Objects {
         what: &'static str,
@@ -118,7 +118,7 @@ pub(in crate::verify) enum Violation {
 
 /// How many requests of one probe pod failed or were slow.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::verify) struct BadPodRequests {
+pub(crate) struct BadPodRequests {
     pub(super) of: Dependency,
     pub(super) node: NodeName,
     pub(super) bad: usize,
@@ -127,7 +127,7 @@ pub(in crate::verify) struct BadPodRequests {
 
 /// Milliseconds from the fault; negative before it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(in crate::verify) struct Offset(pub(super) f64);
+pub(crate) struct Offset(pub(super) f64);
 
 impl Reason {
     pub(super) fn kind(&self) -> ReasonKind {
@@ -270,6 +270,6 @@ fn count_with_examples(names: &[String]) -> String {
 }
 
 /// Returns the wording of each reason.
-pub(in crate::verify) fn texts(reasons: &[impl fmt::Display]) -> Vec<String> {
+pub(crate) fn texts(reasons: &[impl fmt::Display]) -> Vec<String> {
     reasons.iter().map(ToString::to_string).collect()
 }

@@ -4,12 +4,12 @@
 use std::sync::LazyLock;
 
 use super::*;
-use crate::verify::evidence::EvidenceError;
-use crate::verify::fixture::{FAULT, HEAL, evidence};
-use crate::verify::history::Fate;
-use crate::verify::observation::Occurrence;
-use crate::verify::sample::Outcome;
-use crate::verify::{Delivery, Observation, Question};
+use crate::evidence::EvidenceError;
+use crate::fixture::{FAULT, HEAL, evidence};
+use crate::history::Fate;
+use crate::observation::Occurrence;
+use crate::sample::Outcome;
+use crate::{Delivery, Observation, Question};
 
 mod checks;
 mod client_go;
@@ -51,7 +51,7 @@ fn evidence_of_another_format_is_refused() {
     let run = directory.join("run.json");
     let text = std::fs::read_to_string(&run).unwrap();
     std::fs::write(&run, text.replace("regent/run/v5", "regent/run/v4")).unwrap();
-    let refused = crate::verify::evaluate(directory).unwrap_err().to_string();
+    let refused = crate::evaluate(directory).unwrap_err().to_string();
     assert!(
         refused.contains("has the format `regent/run/v4`"),
         "{refused}"
@@ -108,7 +108,7 @@ fn domain(node: &str, change: &str, running: bool) -> Occurrence {
     }
 }
 
-fn settled(history: &mut crate::verify::History, nth: usize) -> String {
+fn settled(history: &mut crate::History, nth: usize) -> String {
     let mut acknowledged = history
         .writes
         .iter()
@@ -418,7 +418,7 @@ fn evidence_of_another_cluster_is_refused() {
         foreign.write(&other).unwrap();
         assert_eq!(Evidence::read(&own).unwrap(), evidence());
         std::fs::copy(other.join(file), own.join(file)).unwrap();
-        let refused = crate::verify::evaluate(&own).unwrap_err();
+        let refused = crate::evaluate(&own).unwrap_err();
         assert!(
             matches!(refused, EvidenceError::Foreign { .. }),
             "{file}: {refused}"

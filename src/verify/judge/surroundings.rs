@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::reason::{Offset, Reason, Void};
-use crate::verify::evidence::{Evidence, RunRecord};
-use crate::verify::history::Covered;
-use crate::verify::observation::{Observation, Occurrence};
-use crate::verify::outage::Window;
+use crate::evidence::{Evidence, RunRecord};
+use crate::history::Covered;
+use crate::observation::{Observation, Occurrence};
+use crate::outage::Window;
 
 /// Faults after which the node's domain must stay off until the revert.
 const ENDS_DOMAIN: [&str; 4] = ["power-cut", "kill", "stop", "pause"];

@@ -1,8 +1,8 @@
 use super::*;
-use crate::verify::evidence::Workload;
-use crate::verify::fixture::{FAULT, HEAL, evidence};
-use crate::verify::observation::{Observation, Occurrence, PodState};
-use crate::verify::sample::Outcome;
+use crate::evidence::Workload;
+use crate::fixture::{FAULT, HEAL, evidence};
+use crate::observation::{Observation, Occurrence, PodState};
+use crate::sample::Outcome;
 
 mod dense;
 mod figures;
@@ -319,7 +319,7 @@ fn a_verdict_survives_its_files() {
     let evidence = evidence();
     evidence.write(path).unwrap();
     assert_eq!(Evidence::read(path).unwrap(), evidence);
-    assert_eq!(crate::verify::evaluate(path).unwrap(), judge(&evidence));
+    assert_eq!(crate::evaluate(path).unwrap(), judge(&evidence));
     let json = serde_json::to_string(&judge(&evidence)).unwrap();
     assert_eq!(
         serde_json::from_str::<Verdict>(&json).unwrap(),
@@ -333,7 +333,7 @@ fn damaged_evidence_is_named() {
     let path = camino::Utf8Path::from_path(directory.path()).unwrap();
     evidence().write(path).unwrap();
     std::fs::write(path.join("events.jsonl"), "{}\n").unwrap();
-    let error = crate::verify::evaluate(path).unwrap_err().to_string();
+    let error = crate::evaluate(path).unwrap_err().to_string();
     assert!(
         error.contains("events.jsonl does not belong to run.json"),
         "{error}"
@@ -341,9 +341,9 @@ fn damaged_evidence_is_named() {
     // Malformed content is detected even if its hash was updated.
     let run = std::fs::read_to_string(path.join("run.json")).unwrap();
     let mut run: serde_json::Value = serde_json::from_str(&run).unwrap();
-    run["files"]["events.jsonl"] = crate::verify::subject::digest("{}\n").into();
+    run["files"]["events.jsonl"] = crate::subject::digest("{}\n").into();
     std::fs::write(path.join("run.json"), run.to_string()).unwrap();
-    let error = crate::verify::evaluate(path).unwrap_err().to_string();
+    let error = crate::evaluate(path).unwrap_err().to_string();
     assert!(
         error.ends_with(
             "events.jsonl:1 is not in an evidence format that this version of regent can read"

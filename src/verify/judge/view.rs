@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::Phases;
-use crate::verify::outage::{
+use crate::clock::{Moment, millis};
+use crate::evidence::Phases;
+use crate::outage::{
     Outage, Window, degraded, latency, lateness, longest_gap, longest_hang, outage, resolution,
 };
-use crate::verify::sample::{Probe, Sample};
-use crate::verify::verdict::{HealingReport, ProbeReport};
+use crate::sample::{Probe, Sample};
+use crate::verdict::{HealingReport, ProbeReport};
 
 /// One probe's samples, divided by the run's phases.
 pub(super) struct View<'a> {

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_load::Load;
+
 use super::reason::{Offset, Reason, Void};
 use super::surroundings::{foreign, interference, uncovered};
 use super::{LOAD_SHARE, inside, is_unhealthy};
-use crate::verify::clock::Moment;
-use crate::verify::evidence::{Evidence, Phases};
-use crate::verify::outage::{Window, longest_pause};
-use crate::verify::sample::{Probe, Sample};
-use regent_load::Load;
+use crate::clock::Moment;
+use crate::evidence::{Evidence, Phases};
+use crate::outage::{Window, longest_pause};
+use crate::sample::{Probe, Sample};
 
 /// The share of requests that may start later than [`TOO_LATE`]. More would blur every measurement.
 const LATE_SHARE: f64 = 0.1;

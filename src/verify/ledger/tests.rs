@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-
 use regent_load::{Covered, Interruption, Kept, fate};
 
 use super::*;

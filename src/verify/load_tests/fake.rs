@@ -13,13 +13,12 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rcgen::SanType;
+use regent_testing::authority::Authority;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::clients::kubernetes::authority::Authority;
 
 type Body = BoxBody<Bytes, Infallible>;
 

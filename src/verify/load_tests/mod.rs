@@ -320,7 +320,7 @@ async fn clients_that_hang_leave_room_for_others() {
 /// Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
 #[test]
 fn case_room_of_a_usual_shell() {
-    let test = "verify::load_tests::clients_that_hang_leave_room_for_others";
+    let test = "load_tests::clients_that_hang_leave_room_for_others";
     let again = std::process::Command::new("sh")
         .args(["-c", r#"ulimit -S -n 1024; exec "$0" --exact "$1""#])
         .arg(std::env::current_exe().unwrap())

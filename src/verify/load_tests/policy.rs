@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use regent_load::Endpoint;
+use regent_model::event::{Events, chain};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::fake::{DENIED, Fake, Mode};
-use crate::event::{Events, chain};
-use crate::verify::api::{Api, ApiError};
-use crate::verify::fixture::evidence;
-use crate::verify::{History, Probed, VerifyError, Watched, judge, kubeconfig, probe, summary};
+use crate::api::{Api, ApiError};
+use crate::fixture::evidence;
+use crate::{History, Probed, VerifyError, Watched, judge, kubeconfig, probe, summary};
 
 async fn with_policy() -> (Fake, Endpoint) {
     let fake = Fake::start().await;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use regent_model::config::{Limit, Overrides};
 use serde::{Deserialize, Serialize};
 
 use super::{CheckFigures, Figures, Grade};
-use crate::config::{Limit, Overrides};
-use crate::verify::budget::Budget;
-use crate::verify::judge::ignoring_busy_host;
-use crate::verify::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
-use crate::verify::verdict::Verdict;
-use crate::verify::workload_impact::WorkloadImpact;
+use crate::budget::Budget;
+use crate::judge::ignoring_busy_host;
+use crate::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
+use crate::verdict::Verdict;
+use crate::workload_impact::WorkloadImpact;
 
 /// One fault on one target, with its expected and actual result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -102,7 +102,7 @@ impl Cell {
                 let name = text.split(' ').next().unwrap_or(text);
                 let fault = text
                     .parse()
-                    .map_err(|why| match crate::infra::fault::Fault::named(name) {
+                    .map_err(|why| match regent_infra::fault::Fault::named(name) {
                         Some(_) => why,
                         None => format!("{why} or {RESTART}"),
                     })?;
@@ -163,7 +163,8 @@ impl Cell {
     }
 
     /// Like [`words`](Self::words), with the fault's name that users see.
-    pub(crate) fn label(&self) -> String {
+    #[doc(hidden)]
+    pub fn label(&self) -> String {
         self.describe(Scenario::fault_label, &format!(" of {}", self.target))
     }
 

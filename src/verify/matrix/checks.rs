@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use regent_model::config::Limit;
+use regent_model::text::printable;
 use serde::{Deserialize, Serialize};
 
 use super::grade::REVERT_MARGIN;
 use super::{Cell, Grade, Matrix, Seen};
-use crate::config::Limit;
-use crate::text::printable;
-use crate::verify::checks::{CheckReport, text};
-use crate::verify::clock::millis;
-use crate::verify::verdict::{Ruling, Verdict};
+use crate::checks::{CheckReport, text};
+use crate::clock::millis;
+use crate::verdict::{Ruling, Verdict};
 
 /// The most characters of one check's name and result.
 const LENGTH: usize = 100;
@@ -66,7 +66,8 @@ impl Matrix {
     ///
     /// # Errors
     /// If cells already have results from other checks: the names of those that were added, removed or changed.
-    pub(crate) fn bind_checks(&mut self, now: BTreeMap<String, String>) -> Result<(), Vec<String>> {
+    #[doc(hidden)]
+    pub fn bind_checks(&mut self, now: BTreeMap<String, String>) -> Result<(), Vec<String>> {
         let names = self.checks.keys().chain(now.keys());
         let changed = names.filter(|name| self.checks.get(*name) != now.get(*name));
         let changed: BTreeSet<_> = changed.map(|name| printable(name, LENGTH)).collect();

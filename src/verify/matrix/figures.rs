@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::verify::budget::ENDLESS;
-use crate::verify::sample::Probe;
-use crate::verify::summary::{milliseconds, seconds};
-use crate::verify::verdict::{Ruling, Verdict};
+use crate::budget::ENDLESS;
+use crate::sample::Probe;
+use crate::summary::{milliseconds, seconds};
+use crate::verdict::{Ruling, Verdict};
 
 /// The outage and latency that clients outside the cluster saw, and the duration of the cell.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -4,14 +4,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use regent_model::config::Limit;
 use serde::{Deserialize, Serialize};
 
 use super::checks;
-use crate::config::Limit;
-use crate::verify::budget::Budget;
-use crate::verify::clock::millis;
-use crate::verify::judge::{integrity_violations, over, without};
-use crate::verify::verdict::{Ruling, Verdict};
+use crate::budget::Budget;
+use crate::clock::millis;
+use crate::judge::{integrity_violations, over, without};
+use crate::verdict::{Ruling, Verdict};
 
 /// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
 pub(super) const REVERT_MARGIN: Duration = Duration::from_secs(1);

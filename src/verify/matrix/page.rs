@@ -4,7 +4,7 @@ use minijinja::context;
 use minijinja::value::Value;
 
 use super::{Cell, Grade, Matrix, Seen};
-use crate::verify::report;
+use crate::report;
 
 const TEMPLATE: &str = include_str!("page.html");
 

@@ -37,7 +37,7 @@ impl Matrix {
 /// Makes text from a cluster literal in a Markdown table.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
-    for character in crate::text::printable(text, 500).chars() {
+    for character in regent_model::text::printable(text, 500).chars() {
         if r"\`*_[]<>|&~!#@$".contains(character) {
             escaped.push('\\');
         }

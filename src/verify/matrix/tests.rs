@@ -1,15 +1,16 @@
 use std::time::Duration;
 
+use regent_model::config::{self, Machine};
+
 use super::*;
-use crate::config::{self, Machine};
-use crate::verify::fixture::evidence;
-use crate::verify::judge::judge;
-use crate::verify::report::tests::snapshot;
-use crate::verify::sample::Probe;
-use crate::verify::verdict::Ruling;
+use crate::fixture::evidence;
+use crate::judge::judge;
+use crate::report::tests::snapshot;
+use crate::sample::Probe;
+use crate::verdict::Ruling;
 
 fn matrix(text: &str) -> Result<Matrix, String> {
-    Matrix::wanted(text, "m.yaml".into()).map_err(|error| crate::event::chain(&error))
+    Matrix::wanted(text, "m.yaml".into()).map_err(|error| regent_model::event::chain(&error))
 }
 
 #[test]
@@ -297,10 +298,10 @@ fn the_markdown_table_has_results_and_figures() {
 
 #[test]
 fn a_cell_names_the_worst_service_as_text() {
-    use crate::verify::workload_impact::fixture::{affected, rename};
+    use crate::workload_impact::fixture::{affected, rename};
     let (mut matrix, mut evidence) = (filled(), affected(""));
     rename(&mut evidence, "shop", "<b>|[a](b)");
-    matrix.cells[0].note(&crate::verify::judge(&evidence), std::time::Duration::ZERO);
+    matrix.cells[0].note(&crate::judge(&evidence), std::time::Duration::ZERO);
     let expected =
         r"| survives; Service default/\<b\>\|\[a\](b) had no reachable endpoint for 40.00 s |";
     assert!(
@@ -375,7 +376,7 @@ fn a_matrix_of_a_newer_format_is_not_resumed() {
     let path = directory.join("matrix.json");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("matrix/v1", "matrix/v2")).unwrap();
-    let error = crate::event::chain(&Matrix::begun(directory).unwrap_err());
+    let error = regent_model::event::chain(&Matrix::begun(directory).unwrap_err());
     assert!(error.contains("regent/matrix/v2"), "{error}");
 }
 

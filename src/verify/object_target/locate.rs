@@ -4,17 +4,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::{Kind, ObjectTarget, is_object_name};
-use crate::clients::kubernetes::{
+use regent_clients::kubernetes::{
     HOSTNAME, HeldLease, Kubernetes, KubernetesError, NodeStatus, PlacedPod, PodQuery,
 };
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::text::printable;
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::node_time;
+use regent_model::text::printable;
+
+use super::{Kind, ObjectTarget, is_object_name};
 
 /// How long a target's pods may take to start in a new twin, or after an earlier run has moved them.
-pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(90);
+pub const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,7 +24,8 @@ const MAX_NAMES: usize = 12;
 
 /// Why a target has no node.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LocateError {
+#[doc(hidden)]
+pub enum LocateError {
     #[error("the target `{target}` has no node: {why}")]
     NoNode { target: ObjectTarget, why: String },
     #[error("cannot find the node of the target `{target}`")]
@@ -35,8 +37,8 @@ pub(crate) enum LocateError {
 
 /// The node of a target.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Located {
-    pub(crate) node: NodeName,
+pub struct Located {
+    pub node: NodeName,
     /// The object on it, such as `pod shop/db-0`.
     pub(crate) what: String,
 }
@@ -53,7 +55,7 @@ struct Placement {
 }
 
 /// Finds the node of a target. Waits for up to `timeout` until there is one, and its pod is Ready.
-pub(crate) async fn locate(
+pub async fn locate(
     site: &Site,
     target: &ObjectTarget,
     timeout: Duration,

@@ -1,6 +1,6 @@
 //! The syntax of label selectors, as in `kubectl --selector`. The API server evaluates them.
 
-use crate::config::check_label;
+use regent_model::config::check_label;
 
 /// Checks a selector, and returns it without optional spaces and with `=` for `==`. Baselines store that text.
 pub(super) fn canonical(selector: &str) -> Result<String, String> {

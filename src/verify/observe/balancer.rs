@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use regent_infra::node::Node;
+use regent_model::node_time;
 use serde::Deserialize;
 
 use super::recorder::Recorder;
-use crate::infra::node::Node;
-use crate::node_time;
-use crate::verify::observation::{Occurrence, ServerState};
+use crate::observation::{Occurrence, ServerState};
 
 /// The polling interval. The journal's timestamps are exact, however late they are read.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use regent_clients::etcd::MemberStatus;
+use regent_model::name::NodeName;
 
 use super::recorder::{Known, Recorder};
-use crate::clients::etcd::MemberStatus;
-use crate::name::NodeName;
-use crate::verify::clock::Moment;
-use crate::verify::etcd::View;
-use crate::verify::observation::Occurrence;
+use crate::clock::Moment;
+use crate::etcd::View;
+use crate::observation::Occurrence;
 
 /// Records `view` and every later change. Polls each member independently once per `pause`: a poll that waits for the
 /// lost member reports a leader elected after 1.5 s only after 3.2 s.
@@ -62,11 +62,11 @@ pub(super) async fn watch<F>(
 
 #[cfg(test)]
 mod tests {
+    use regent_model::event::Events;
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::event::Events;
-    use crate::verify::clock::Clock;
+    use crate::clock::Clock;
 
     #[tokio::test]
     async fn a_new_leader_is_told_while_the_lost_one_is_waited_for() {

@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use regent_load::DENSE_PERIOD;
+use regent_model::event::{Event, Events};
 
-use crate::event::{Event, Events};
-use crate::verify::clock::{Clock, Moment};
-use crate::verify::observation::{Observation, Occurrence};
+use crate::clock::{Clock, Moment};
+use crate::observation::{Observation, Occurrence};
 
 /// The cap on stored observations, so that a flapping cluster cannot exhaust memory. A run has a few hundred.
 const MOST: usize = 10_000;
 
 /// Collects the observations of all observers. Cheap to clone.
 #[derive(Clone)]
-pub(in crate::verify) struct Recorder {
-    pub(in crate::verify) clock: Clock,
+pub(crate) struct Recorder {
+    pub(crate) clock: Clock,
     events: Events,
     seen: Arc<Mutex<Vec<Observation>>>,
     /// The [`Moment`] at which dense polling ends.
@@ -25,7 +25,7 @@ pub(in crate::verify) struct Recorder {
 }
 
 impl Recorder {
-    pub(in crate::verify) fn new(clock: Clock, events: Events) -> Self {
+    pub(crate) fn new(clock: Clock, events: Events) -> Self {
         Self {
             clock,
             events,
@@ -35,7 +35,7 @@ impl Recorder {
     }
 
     /// Shortens [`poll_interval`](Self::poll_interval) for the next `length`.
-    pub(in crate::verify) fn poll_densely(&self, length: Duration) {
+    pub(crate) fn poll_densely(&self, length: Duration) {
         let until = self.clock.now().after(length);
         self.dense_until.store(until.0, Ordering::Relaxed);
     }
@@ -49,7 +49,7 @@ impl Recorder {
     }
 
     /// Records an event that happened at most `blur` before `at`.
-    pub(in crate::verify) fn note(&self, at: Moment, blur: Duration, what: Occurrence) {
+    pub(crate) fn note(&self, at: Moment, blur: Duration, what: Occurrence) {
         self.events.emit(Event::Observed {
             subject: what.subject().to_owned(),
             what: format!("{:.2} s: {what}", at.0 as f64 / 1e6),
@@ -65,17 +65,17 @@ impl Recorder {
     }
 
     /// Records an event that happens now.
-    pub(in crate::verify) fn now(&self, what: Occurrence) {
+    pub(crate) fn now(&self, what: Occurrence) {
         self.note(self.clock.now(), Duration::ZERO, what);
     }
 
     /// Calls `read` with the observations in the order of their arrival, without copying them.
-    pub(in crate::verify) fn read<T>(&self, read: impl FnOnce(&[Observation]) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&[Observation]) -> T) -> T {
         read(&self.seen.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns every observation in time order.
-    pub(in crate::verify) fn all(&self) -> Vec<Observation> {
+    pub(crate) fn all(&self) -> Vec<Observation> {
         let mut all = self
             .seen
             .lock()

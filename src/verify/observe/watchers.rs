@@ -5,48 +5,48 @@ use std::future::Future;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node as ApiNode;
+use regent_clients::kubernetes::Leaving;
+use regent_infra::node::Node;
+use regent_infra::provider::{DomainChange, DomainState};
+use regent_model::name::NodeName;
+use regent_model::node_time;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::task::JoinSet;
 
 use super::balancer::Journal;
 use super::members;
 use super::recorder::{Known, Recorder};
-use crate::clients::kubernetes::Leaving;
-use crate::infra::node::Node;
-use crate::infra::provider::{DomainChange, DomainState};
-use crate::name::NodeName;
-use crate::node_time;
-use crate::verify::api::Api;
-use crate::verify::etcd::Etcd;
-use crate::verify::observation::{Occurrence, PodState};
-use crate::verify::workload;
+use crate::api::Api;
+use crate::etcd::Etcd;
+use crate::observation::{Occurrence, PodState};
+use crate::workload;
 
 /// The polling interval for etcd, nodes, leases and pods. It costs the cluster little. etcd's members are polled more
 /// often around the fault.
-pub(in crate::verify) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The leader election leases.
 const LEASES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
 
 /// The observer tasks, which run until they are dropped.
-pub(in crate::verify) struct Observers {
+pub(crate) struct Observers {
     _tasks: JoinSet<()>,
 }
 
 /// The sources to observe.
-pub(in crate::verify) struct Watched {
-    pub(in crate::verify) domains: Receiver<DomainChange>,
-    pub(in crate::verify) balancers: Vec<Node>,
-    pub(in crate::verify) etcd: Etcd,
-    pub(in crate::verify) api: Api,
+pub(crate) struct Watched {
+    pub(crate) domains: Receiver<DomainChange>,
+    pub(crate) balancers: Vec<Node>,
+    pub(crate) etcd: Etcd,
+    pub(crate) api: Api,
     /// The namespace whose workload is watched, if it has one.
-    pub(in crate::verify) pods: Option<String>,
+    pub(crate) pods: Option<String>,
 }
 
 impl Observers {
     /// Starts the observers. Each reuses its connections: reconnecting for every poll would cost 16 handshakes per
     /// second, three times those of the lowest load.
-    pub(in crate::verify) async fn start(watched: Watched, recorder: &Recorder) -> Self {
+    pub(crate) async fn start(watched: Watched, recorder: &Recorder) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(domains(watched.domains, recorder.clone()));
         for node in watched.balancers {
@@ -183,7 +183,7 @@ impl Seen {
 }
 
 /// Returns the status of a node's condition `Ready`.
-pub(in crate::verify) fn ready(node: &ApiNode) -> &str {
+pub(crate) fn ready(node: &ApiNode) -> &str {
     let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
     let mut conditions = conditions.into_iter().flatten();
     let ready = conditions.find(|condition| condition.type_ == "Ready");

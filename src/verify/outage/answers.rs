@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Window;
-use crate::verify::clock::{Moment, millis};
-use crate::verify::sample::{Outcome, Probe, Sample};
+use crate::clock::{Moment, millis};
+use crate::sample::{Outcome, Probe, Sample};
 
 /// The time until a successful response, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

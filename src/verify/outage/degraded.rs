@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Window;
-use crate::verify::clock::Moment;
-use crate::verify::sample::Sample;
+use crate::clock::Moment;
+use crate::sample::Sample;
 
 /// The length of the sliding window: long enough for a meaningful share at 20 samples per second.
 const SPAN: Duration = Duration::from_secs(5);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::Window;
-use crate::verify::clock::Moment;
-use crate::verify::sample::Sample;
+use crate::clock::Moment;
+use crate::sample::Sample;
 
 /// Returns the longest interval between two of a probe's samples at the start of `window`, and after the last bad
 /// sample in it. The outage's edges may be off by that much. None without samples there.
-pub(in crate::verify) fn resolution(samples: &[Sample], window: Window) -> Option<Duration> {
+pub(crate) fn resolution(samples: &[Sample], window: Window) -> Option<Duration> {
     let scheduled = || samples.iter().map(|sample| sample.scheduled);
     let interval_at = |moment: Moment| {
         let before = scheduled().filter(|at| *at <= moment).max()?;

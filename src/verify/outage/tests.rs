@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::verify::sample::{Outcome, Probe};
+use crate::sample::{Outcome, Probe};
 
 fn sample(start_ms: u64, took_ms: u64, outcome: Outcome) -> Sample {
     Sample {

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::verify::clock::Moment;
-use crate::verify::history::{Fate, History, How, Listing};
+use crate::clock::Moment;
+use crate::history::{Fate, History, How, Listing};
 
 /// A register's content after each change, by revision; None after a deletion.
 type Changes<'h> = BTreeMap<u64, Option<&'h str>>;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::verify::history::{Covered, Delivery, Fate, How, Interruption, Listing, Stored, Write};
+use crate::history::{Covered, Delivery, Fate, How, Interruption, Listing, Stored, Write};
 
 /// Builds calls to one register from their start, end, request and response.
 fn calls(table: &[(u64, u64, Ask, Answer)]) -> Vec<Call> {

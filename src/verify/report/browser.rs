@@ -5,14 +5,14 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use insta::{Comparator, Settings, Snapshot};
+use regent_testing::skipped;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::page::page;
 use super::tests::snapshot;
-use crate::skipped;
-use crate::verify::fixture::evidence;
-use crate::verify::judge::judge;
+use crate::fixture::evidence;
+use crate::judge::judge;
 
 /// DevTools uses descriptors 3 and 4. The browser runs at low priority, because other tests measure time, and is killed
 /// if it hangs.
@@ -83,7 +83,7 @@ struct Browser {
 impl Browser {
     /// Starts a browser for the good run's report. Without Chromium the test is skipped, except in CI.
     fn start() -> Option<Self> {
-        if crate::program::find("chromium").is_none() {
+        if regent_model::program::find("chromium").is_none() {
             let lacking = "needs Chromium, which `sudo ./setup` installs";
             let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
             assert!(!ci, "{lacking}");

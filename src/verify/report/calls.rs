@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::verify::clock::Moment;
-use crate::verify::history::{Answer, Call};
+use crate::clock::Moment;
+use crate::history::{Answer, Call};
 
 /// The left edge of the bars; client names are to its left.
 const LEFT: usize = 70;
@@ -67,7 +67,7 @@ pub(super) fn draw(calls: &[Call]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::history::Ask;
+    use crate::history::Ask;
 
     /// A stale read: clients 0 and 1 get their responses in turn, and client 2 gets none.
     #[test]

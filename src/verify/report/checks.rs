@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use minijinja::context;
 use minijinja::value::{Serde, Value};
+use regent_model::text::printable;
 
 use super::lanes::{Colour, Content, Lane, State};
-use crate::text::printable;
-use crate::verify::checks::{Attempt, Line, text};
-use crate::verify::evidence::Evidence;
-use crate::verify::verdict::Verdict;
+use crate::checks::{Attempt, Line, text};
+use crate::evidence::Evidence;
+use crate::verdict::Verdict;
 
 /// The number of characters that fit to the left of a lane.
 const LABEL: usize = 30;

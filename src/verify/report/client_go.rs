@@ -4,10 +4,10 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 
 use super::lanes::{Colour, Content, Lane, State};
-use crate::verify::client_go::{Measured, advice, length, measure, rows};
-use crate::verify::evidence::{Evidence, Phases};
-use crate::verify::summary::seconds;
-use crate::verify::verdict::Verdict;
+use crate::client_go::{Measured, advice, length, measure, rows};
+use crate::evidence::{Evidence, Phases};
+use crate::summary::seconds;
+use crate::verdict::Verdict;
 
 /// The template of the report's section.
 pub(super) const TEMPLATE: &str = include_str!("client_go.html");
@@ -81,9 +81,9 @@ pub(super) fn section(verdict: &Verdict) -> Option<Value> {
 mod tests {
     use super::super::page::page;
     use super::*;
-    use crate::verify::client_go::Record;
-    use crate::verify::client_go::fixture::{ELECTED, RECONNECTED, with_client_go};
-    use crate::verify::judge;
+    use crate::client_go::Record;
+    use crate::client_go::fixture::{ELECTED, RECONNECTED, with_client_go};
+    use crate::judge;
 
     #[test]
     fn the_timeline_and_the_table_show_the_lost_controller() {

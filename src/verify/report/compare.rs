@@ -8,11 +8,11 @@ use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
 use super::page::fill_in;
-use crate::verify::Matrix;
-use crate::verify::budget::ENDLESS;
-use crate::verify::series::figures;
-use crate::verify::summary::{headline, seconds};
-use crate::verify::verdict::Verdict;
+use crate::Matrix;
+use crate::budget::ENDLESS;
+use crate::series::figures;
+use crate::summary::{headline, seconds};
+use crate::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("compare.html");
 
@@ -191,9 +191,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::verify::Seen;
-    use crate::verify::fixture::evidence;
-    use crate::verify::{Probe, Scenario, judge};
+    use crate::Seen;
+    use crate::fixture::evidence;
+    use crate::{Probe, Scenario, judge};
 
     #[test]
     fn what_differs_between_two_runs_is_told() {

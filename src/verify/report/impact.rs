@@ -1,12 +1,12 @@
 //! One sentence that says what the cluster's users would have noticed.
 
-use crate::verify::checks;
-use crate::verify::client_go;
-use crate::verify::judge::integrity_violations;
-use crate::verify::sample::Probe;
-use crate::verify::summary::seconds;
-use crate::verify::verdict::{ProbeReport, Verdict};
-use crate::verify::workload_impact::WorkloadImpact;
+use crate::checks;
+use crate::client_go;
+use crate::judge::integrity_violations;
+use crate::sample::Probe;
+use crate::summary::seconds;
+use crate::verdict::{ProbeReport, Verdict};
+use crate::workload_impact::WorkloadImpact;
 
 /// Returns the effect on workloads, API clients, pods and data. None if no fault was injected and no command ran.
 pub(super) fn impact(verdict: &Verdict) -> Option<String> {

@@ -1,11 +1,11 @@
 //! Formats a verdict or a matrix as JUnit XML, for CI systems.
 
+use regent_model::xml::{self, XmlError};
 use serde::Serialize;
 
 use super::svg::is_invalid_in_xml;
-use crate::verify::verdict::{Ruling, Verdict};
-use crate::verify::{Cell, Matrix, Seen};
-use crate::xml::{self, XmlError};
+use crate::verdict::{Ruling, Verdict};
+use crate::{Cell, Matrix, Seen};
 
 #[derive(Serialize)]
 struct Suites {
@@ -124,7 +124,7 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
 
 /// Returns one test case for each cell of a matrix. A cell fails if it is worse than expected or void. It is skipped if
 /// it does not apply to the cluster or has not run yet.
-pub(in crate::verify) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
+pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
     let case = |cell: &Cell| {
         let said = match cell.reasons() {
             [] => cell.word(),

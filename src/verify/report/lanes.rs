@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Evidence;
-use crate::verify::in_cluster_probes::Dependency;
-use crate::verify::ledger::watch_samples;
-use crate::verify::observation::{Occurrence, PodState, ServerState};
-use crate::verify::sample::{Outcome, Probe, Sample};
+use crate::clock::Moment;
+use crate::evidence::Evidence;
+use crate::in_cluster_probes::Dependency;
+use crate::ledger::watch_samples;
+use crate::observation::{Occurrence, PodState, ServerState};
+use crate::sample::{Outcome, Probe, Sample};
 
 /// A row of the timeline.
 pub(super) struct Lane {

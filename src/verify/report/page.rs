@@ -13,16 +13,16 @@ use super::junit::junit;
 use super::lanes::{Content, Lane, lanes};
 use super::spread::{Spread, spreads};
 use super::svg::draw;
-use crate::verify::clock::{Moment, millis};
-use crate::verify::error::VerifyError;
-use crate::verify::evidence::{Evidence, pretty, write_file};
-use crate::verify::in_cluster_probes::every;
-use crate::verify::judge::counted;
-use crate::verify::operation::in_brief;
-use crate::verify::outage::Window;
-use crate::verify::subject::is_emulated;
-use crate::verify::summary::{facts, headline, never_started, resolution, unanswered, word};
-use crate::verify::verdict::Verdict;
+use crate::clock::{Moment, millis};
+use crate::error::VerifyError;
+use crate::evidence::{Evidence, pretty, write_file};
+use crate::in_cluster_probes::every;
+use crate::judge::counted;
+use crate::operation::in_brief;
+use crate::outage::Window;
+use crate::subject::is_emulated;
+use crate::summary::{facts, headline, never_started, resolution, unanswered, word};
+use crate::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("report.html");
 
@@ -40,7 +40,7 @@ const AFTER: Duration = Duration::from_secs(5);
 const LISTED: usize = 2000;
 
 /// Writes `junit.xml`, `timeline.svg`, `report.html` and, last, `verdict.json`, which marks the report as complete.
-pub(in crate::verify) fn write(
+pub(crate) fn write(
     evidence: &Evidence,
     verdict: &Verdict,
     out: &Utf8Path,
@@ -118,7 +118,7 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
 }
 
 /// Renders an HTML template, and escapes its values.
-pub(in crate::verify) fn fill_in(template: &str, words: Value) -> Result<String, minijinja::Error> {
+pub(crate) fn fill_in(template: &str, words: Value) -> Result<String, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(minijinja::UndefinedBehavior::Strict);
     environment.add_filter("s", |ms: f64| format!("{:.2} s", ms / 1e3));

@@ -6,12 +6,12 @@ use camino::Utf8Path;
 use minijinja::context;
 use minijinja::value::{Serde, Value};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use regent_model::event::chain;
 
 use super::page::fill_in;
-use crate::event::chain;
-use crate::verify::summary::{headline, word};
-use crate::verify::verdict::Verdict;
-use crate::verify::{Cell, Matrix};
+use crate::summary::{headline, word};
+use crate::verdict::Verdict;
+use crate::{Cell, Matrix};
 
 const TEMPLATE: &str = include_str!("runs.html");
 
@@ -82,9 +82,9 @@ fn is_fine_or_open(cell: &Cell) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::evidence::pretty;
-    use crate::verify::fixture::evidence;
-    use crate::verify::{Seen, judge};
+    use crate::evidence::pretty;
+    use crate::fixture::evidence;
+    use crate::{Seen, judge};
 
     #[test]
     fn a_run_is_found_whatever_its_directory_is_called() {

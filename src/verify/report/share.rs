@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::verify::clock::Moment;
-use crate::verify::outage::Window;
-use crate::verify::sample::Sample;
+use crate::clock::Moment;
+use crate::outage::Window;
+use crate::sample::Sample;
 
 /// An interval holds at least this many requests of a probe, so that one failure does not fill it.
 const LEAST_REQUESTS: u32 = 5;

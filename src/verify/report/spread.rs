@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use super::lanes::{Content, Lane};
-use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::RunRecord;
-use crate::verify::outage::{Window, latency};
-use crate::verify::sample::Sample;
+use crate::clock::{Moment, millis};
+use crate::evidence::RunRecord;
+use crate::outage::{Window, latency};
+use crate::sample::Sample;
 
 /// The number of columns for each power of ten.
 const PER_DECADE: usize = 8;

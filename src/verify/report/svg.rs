@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::lanes::{Colour, Content, Lane, State};
 use super::share::intervals;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::RunRecord;
-use crate::verify::outage::Window;
-use crate::verify::sample::Sample;
+use crate::clock::Moment;
+use crate::evidence::RunRecord;
+use crate::outage::Window;
+use crate::sample::Sample;
 
 /// Width of the drawing; the page scales it.
 const WIDTH: f64 = 1160.0;

@@ -7,21 +7,24 @@ use super::junit::junit;
 use super::lanes::lanes;
 use super::page::{page, write};
 use super::svg::draw;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::{Evidence, FaultRecord, pretty};
-use crate::verify::fixture::{FAULT, HEAL, evidence};
-use crate::verify::history::{Answer, Ask};
-use crate::verify::in_cluster_probes::Dependency;
-use crate::verify::judge::judge;
-use crate::verify::operation::OperationRecord;
-use crate::verify::outage::Window;
-use crate::verify::sample::{Outcome, Probe, Sample};
-use crate::verify::scenario::{Fault, Scenario};
-use crate::verify::summary::{brief, headline, summary};
+use crate::clock::Moment;
+use crate::evidence::{Evidence, FaultRecord, pretty};
+use crate::fixture::{FAULT, HEAL, evidence};
+use crate::history::{Answer, Ask};
+use crate::in_cluster_probes::Dependency;
+use crate::judge::judge;
+use crate::operation::OperationRecord;
+use crate::outage::Window;
+use crate::sample::{Outcome, Probe, Sample};
+use crate::scenario::{Fault, Scenario};
+use crate::summary::{brief, headline, summary};
 
-pub(in crate::verify) fn snapshot(name: &str, text: &str) {
+pub(crate) fn snapshot(name: &str, text: &str) {
     let mut settings = insta::Settings::clone_current();
-    settings.set_snapshot_path(concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots/verify"));
+    settings.set_snapshot_path(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../snapshots/verify"
+    ));
     settings.set_prepend_module_to_snapshot(false);
     settings.bind(|| insta::assert_snapshot!(name, text));
 }
@@ -32,7 +35,7 @@ fn failed() -> Evidence {
     evidence
         .run
         .budgets_ms
-        .insert(crate::verify::Budget::WriteOutage, 500);
+        .insert(crate::Budget::WriteOutage, 500);
     evidence.history.stored.as_mut().unwrap().remove(3);
     evidence
 }
@@ -84,7 +87,7 @@ fn text_from_the_cluster_is_escaped_in_html() {
         .sick
         .push("<script>alert(1)</script>".to_owned());
     for event in &mut evidence.events {
-        if let crate::verify::Occurrence::Server { reason, .. } = &mut event.what {
+        if let crate::Occurrence::Server { reason, .. } = &mut event.what {
             "<b>&".clone_into(reason);
         }
     }
@@ -356,7 +359,7 @@ fn the_report_says_what_users_would_have_noticed() {
 fn a_run_that_never_started_shows_its_reason_and_no_measurements() {
     let mut evidence = evidence();
     (evidence.samples, evidence.inside) = (Vec::new(), Vec::new());
-    evidence.history = crate::verify::History::default();
+    evidence.history = crate::History::default();
     evidence.run.phases.fault = None;
     evidence.run.trouble.push("denied by <policy>".to_owned());
     let verdict = judge(&evidence);
@@ -374,7 +377,7 @@ fn text_from_the_cluster_stays_text_in_xml() {
     let mut evidence = evidence();
     evidence.run.sick.push(hostile.to_owned());
     for event in &mut evidence.events {
-        if let crate::verify::Occurrence::Server { reason, .. } = &mut event.what {
+        if let crate::Occurrence::Server { reason, .. } = &mut event.what {
             hostile.clone_into(reason);
         }
     }

@@ -2,13 +2,13 @@
 
 use minijinja::context;
 use minijinja::value::{Serde, Value};
+use regent_model::text::printable;
 
 use super::lanes::{Colour, Content, Lane, State};
 use super::page::fill_in;
-use crate::text::printable;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::{Evidence, Phases};
-use crate::verify::workload_impact::{self, Period, WorkloadImpact};
+use crate::clock::Moment;
+use crate::evidence::{Evidence, Phases};
+use crate::workload_impact::{self, Period, WorkloadImpact};
 
 const TEMPLATE: &str = include_str!("workloads.html");
 
@@ -131,12 +131,12 @@ impl Axis {
 
 #[cfg(test)]
 mod tests {
-    use crate::verify::judge::judge;
-    use crate::verify::report::junit::junit;
-    use crate::verify::report::page::page;
-    use crate::verify::report::tests::snapshot;
-    use crate::verify::summary::{brief, summary};
-    use crate::verify::workload_impact::fixture::{affected, rename};
+    use crate::judge::judge;
+    use crate::report::junit::junit;
+    use crate::report::page::page;
+    use crate::report::tests::snapshot;
+    use crate::summary::{brief, summary};
+    use crate::workload_impact::fixture::{affected, rename};
 
     #[test]
     fn workloads_appear_in_every_output() {
@@ -144,7 +144,7 @@ mod tests {
         let verdict = judge(&evidence);
         let impact = verdict.workloads.as_ref().unwrap();
         snapshot("workloads.txt", &impact.section(false, "the report"));
-        snapshot("workloads.json", &crate::verify::evidence::pretty(impact));
+        snapshot("workloads.json", &crate::evidence::pretty(impact));
         let outage = "Service default/shop had no reachable endpoint for 40.00 s";
         assert!(brief(&verdict).lines().next().unwrap().ends_with(outage));
         let html = page(&evidence, &verdict).unwrap().replace("&#x2f;", "/");

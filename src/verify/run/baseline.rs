@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use regent_load::Probes;
+use regent_model::node_time;
 
 use super::{Run, pace};
-use crate::node_time;
-use crate::verify::clock::Moment;
-use crate::verify::in_cluster_probes::Question;
-use crate::verify::judge::UNHEALTHY_SHARE;
+use crate::clock::Moment;
+use crate::in_cluster_probes::Question;
+use crate::judge::UNHEALTHY_SHARE;
 
 /// How long to wait for a stable baseline. A cluster is busy for a while after a change, especially if all nodes share
 /// two CPUs.

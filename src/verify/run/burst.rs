@@ -5,8 +5,8 @@ use std::time::Duration;
 use regent_load::{Probes, SHORTEST_BURST};
 
 use super::Run;
-use crate::verify::observe::POLL_INTERVAL;
-use crate::verify::subject::is_emulated;
+use crate::observe::POLL_INTERVAL;
+use crate::subject::is_emulated;
 
 /// The longest burst. A longer outage is measured at the regular rate, which spares a host that is already busy.
 const LONGEST_BURST: Duration = Duration::from_secs(15);

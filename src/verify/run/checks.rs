@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use regent_model::node_time;
+
 use super::{RECOVERY_TIMEOUT, Run};
-use crate::node_time;
-use crate::verify::checks::{Line, Running, Surroundings};
-use crate::verify::evidence::INTERRUPTED;
+use crate::checks::{Line, Running, Surroundings};
+use crate::evidence::INTERRUPTED;
 
 /// The time that an application gets to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

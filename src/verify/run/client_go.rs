@@ -1,10 +1,11 @@
 //! Runs the client-go probe. Without a budget for it, a run goes on if the probe cannot start.
 
+use regent_model::event::chain;
+use regent_model::text::printable;
+
 use super::{Run, StageError};
-use crate::event::chain;
-use crate::text::printable;
-use crate::verify::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement};
-use crate::verify::history::Write;
+use crate::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement};
+use crate::history::Write;
 
 impl Run<'_> {
     pub(super) fn client_go_pods(&self) -> Pods<'_> {

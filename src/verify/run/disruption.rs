@@ -3,19 +3,19 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use regent_infra::site::Site;
 use regent_load::Probes;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::node_time;
 
 use super::Run;
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::node_time;
-use crate::verify::evidence::Proof;
-use crate::verify::inject::{InjectError, Injector, each};
-use crate::verify::left;
-use crate::verify::observation::{Occurrence, Phase, RECREATED};
-use crate::verify::operation::{Operation, in_brief};
-use crate::verify::recovery::{hosts_pods, recovery};
+use crate::evidence::Proof;
+use crate::inject::{InjectError, Injector, each};
+use crate::left;
+use crate::observation::{Occurrence, Phase, RECREATED};
+use crate::operation::{Operation, in_brief};
+use crate::recovery::{hosts_pods, recovery};
 
 /// The interval between checks that the fault is still in effect. Each costs the loaded host one or two commands.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,16 +3,16 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use regent_infra::lab::Lent;
+use regent_model::event::{Event, Events, chain};
+use regent_model::node_time;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Run;
-use crate::event::{Event, Events, chain};
-use crate::infra::lab::Lent;
-use crate::node_time;
-use crate::verify::evidence::Proof;
-use crate::verify::observation::Phase;
-use crate::verify::operation::{Ended, Operation, in_brief};
+use crate::evidence::Proof;
+use crate::observation::Phase;
+use crate::operation::{Ended, Operation, in_brief};
 
 /// The time from the command's start, or its cue, to the fault. By then a regent command is working on the cluster.
 const HEAD_START: Duration = Duration::from_secs(1);

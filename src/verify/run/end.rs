@@ -5,16 +5,16 @@ use std::time::Duration;
 use camino::Utf8Path;
 use jiff::Timestamp;
 use regent_load::Recording;
+use regent_model::event::chain;
 
 use super::{FinalData, Run};
-use crate::event::chain;
-use crate::verify::clock::Moment;
-use crate::verify::error::VerifyError;
-use crate::verify::evidence::{Evidence, OptionalFiles};
-use crate::verify::history::{History, Kept, Stored};
-use crate::verify::judge::judge;
-use crate::verify::verdict::{Ruling, Verdict};
-use crate::verify::{bundle, data, report};
+use crate::clock::Moment;
+use crate::error::VerifyError;
+use crate::evidence::{Evidence, OptionalFiles};
+use crate::history::{History, Kept, Stored};
+use crate::judge::judge;
+use crate::verdict::{Ruling, Verdict};
+use crate::{bundle, data, report};
 
 /// The largest tolerated clock jump: an eighth of the strictest default budget.
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(250);

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use regent_infra::provider::ProviderError;
 use regent_load::{Order, Probes, ProbesError, Server};
+use regent_model::config::Endpoint;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+use regent_reconcile as reconcile;
 
 use super::pace::{self, ExtraWork};
 use super::{Run, StageError};
-use crate::config::Endpoint;
-use crate::event::chain;
-use crate::infra::provider::ProviderError;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile;
-use crate::verify::api::ANCHOR;
-use crate::verify::evidence::Workload;
-use crate::verify::in_cluster_probes::{Clients, GIVEN_UP, Question, all_logged, every};
-use crate::verify::observation::{Occurrence, ServerState};
-use crate::verify::observe::Watched;
-use crate::verify::scenario::Scenario;
-use crate::verify::workload;
+use crate::api::ANCHOR;
+use crate::evidence::Workload;
+use crate::in_cluster_probes::{Clients, GIVEN_UP, Question, all_logged, every};
+use crate::observation::{Occurrence, ServerState};
+use crate::observe::Watched;
+use crate::scenario::Scenario;
+use crate::workload;
 
 /// Added to the scenario's times before the load stops by itself. It covers a busy cluster, the proofs and a node's
 /// return.
@@ -208,9 +208,10 @@ fn longest(scenario: &Scenario, hold: Duration, command: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
-    use crate::verify::scenario::Target;
+    use crate::scenario::Target;
 
     /// In an adopted cluster without a load balancer, the load must not wait for clients on the other API servers.
     #[test]

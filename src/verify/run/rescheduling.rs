@@ -1,12 +1,12 @@
 //! Decides whether a run measures how soon the pods of a lost worker run elsewhere.
 
 use k8s_openapi::api::core::v1::Node;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
 
 use super::{Run, StageError};
-use crate::name::NodeName;
-use crate::plan::NodeRole;
-use crate::verify::object_target::{START_TIMEOUT, locate};
-use crate::verify::scenario::{Fault, Target};
+use crate::object_target::{START_TIMEOUT, locate};
+use crate::scenario::{Fault, Target};
 
 const ONLY_WORKER: &str = "no other node runs pods, so the worker's pods stay down until it is back, and rescheduling is not measured";
 

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use regent_model::node_time;
+
 use super::{RECOVERY_TIMEOUT, Run};
-use crate::node_time;
-use crate::verify::workload_impact::{Line, Watches, WorkloadBudgetCheck, so_far};
+use crate::workload_impact::{Line, Watches, WorkloadBudgetCheck, so_far};
 
 /// The interval between two checks of whether the user's Services are back.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_model::config::{Budgets, Limit, ServiceBudgets};
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Period, ServiceImpact, WorkloadImpact};
@@ -10,10 +11,9 @@ use super::line::Kind;
 use super::services::Services;
 use super::shown;
 use super::timeline::Timeline;
-use crate::config::{Budgets, Limit, ServiceBudgets};
-use crate::verify::budget::ENDLESS;
-use crate::verify::clock::millis;
-use crate::verify::summary::seconds;
+use crate::budget::ENDLESS;
+use crate::clock::millis;
+use crate::summary::seconds;
 
 const SERVICE_OUTAGE: &str = "serviceOutage";
 const SERVICES: &str = "services";
@@ -58,7 +58,7 @@ pub struct WorkloadBudgetCheck {
 type Measured<'a> = (&'a String, Option<f64>);
 
 impl WorkloadBudgets {
-    pub(in crate::verify) fn of(budgets: &Budgets) -> Self {
+    pub(crate) fn of(budgets: &Budgets) -> Self {
         Self {
             service_outage: budgets.service_outage,
             services: budgets.services,
@@ -67,18 +67,16 @@ impl WorkloadBudgets {
         }
     }
 
-    pub(in crate::verify) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    pub(in crate::verify) fn named_services(
-        &self,
-    ) -> impl Iterator<Item = &'static String> + use<> {
+    pub(crate) fn named_services(&self) -> impl Iterator<Item = &'static String> + use<> {
         self.services.limits().keys()
     }
 
     /// The longest of the limits on time.
-    pub(in crate::verify) fn longest(&self) -> Option<Duration> {
+    pub(crate) fn longest(&self) -> Option<Duration> {
         let named = self.services.limits().values().copied();
         let all = named.chain(self.service_outage).chain(self.lease_unheld);
         all.max().map(|limit| limit.0)
@@ -181,7 +179,7 @@ fn unseen_ms(service: &ServiceImpact, gaps: &[Period]) -> f64 {
 }
 
 impl WorkloadBudgetCheck {
-    pub(in crate::verify) const NO_SUCH_SERVICE: &str = "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
+    pub(crate) const NO_SUCH_SERVICE: &str = "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
 
     /// Withdraws a pass if one of the `services` may have exceeded the limit while the watch had these `gaps`.
     fn unless_unseen<'a>(
@@ -206,7 +204,7 @@ impl WorkloadBudgetCheck {
     }
 
     /// The measurement's name. It is also that of its JUnit test case, so it never changes.
-    pub(in crate::verify) fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         match (self.key.as_str(), &self.name) {
             (SERVICES, Some(name)) => format!("outage of Service {name}"),
             (LEASE_UNHELD, _) => "time of any Lease without a holder".to_owned(),
@@ -216,12 +214,12 @@ impl WorkloadBudgetCheck {
     }
 
     /// The measured time in milliseconds; None for a count, or if there is none.
-    pub(in crate::verify) fn measured_ms(&self) -> Option<f64> {
+    pub(crate) fn measured_ms(&self) -> Option<f64> {
         self.measured.filter(|_| self.key != CONTAINER_RESTARTS)
     }
 
     /// The measurement in words, with the worst object.
-    pub(in crate::verify) fn result(&self) -> String {
+    pub(crate) fn result(&self) -> String {
         let amount = match (&self.unmeasured, self.measured) {
             (Some(why), _) => return format!("not measured: {why}"),
             (None, None) => ENDLESS.to_owned(),
@@ -234,7 +232,7 @@ impl WorkloadBudgetCheck {
         }
     }
 
-    pub(in crate::verify) fn limit_text(&self) -> String {
+    pub(crate) fn limit_text(&self) -> String {
         match self.key.as_str() {
             CONTAINER_RESTARTS => self.limit.to_string(),
             _ => format!("{} s", self.limit / 1e3),
@@ -242,7 +240,7 @@ impl WorkloadBudgetCheck {
     }
 
     /// Why the budget was not met; None if it was.
-    pub(in crate::verify) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let (title, result) = (self.title(), self.result());
         (!self.held).then(|| match self.unmeasured {
             Some(_) => format!("{title} (budgets.{}) was {result}", self.key),
@@ -253,19 +251,19 @@ impl WorkloadBudgetCheck {
 
 impl WorkloadImpact {
     /// The budgets that were measured and exceeded.
-    pub(in crate::verify) fn exceeded(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
+    pub(crate) fn exceeded(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
         let checks = self.budgets.iter();
         checks.filter(|check| !check.held && check.unmeasured.is_none())
     }
 
     /// The budgets that could not be measured.
-    pub(in crate::verify) fn unmeasured(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
+    pub(crate) fn unmeasured(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
         let checks = self.budgets.iter();
         checks.filter(|check| check.unmeasured.is_some())
     }
 
     /// The end of the last period that counts against a budget on time.
-    pub(in crate::verify) fn cleared_ms(&self, check: &WorkloadBudgetCheck) -> Option<f64> {
+    pub(crate) fn cleared_ms(&self, check: &WorkloadBudgetCheck) -> Option<f64> {
         let name = check.name.as_ref()?;
         let periods: &[Period] = match check.key.as_str() {
             LEASE_UNHELD => &self.leases.iter().find(|it| it.name == *name)?.unheld,
@@ -275,7 +273,7 @@ impl WorkloadImpact {
     }
 
     /// Whether one of the user's Services, or an object with a budget, has not recovered yet.
-    pub(in crate::verify) fn is_recovering(&self) -> bool {
+    pub(crate) fn is_recovering(&self) -> bool {
         let mut own = self.services.iter().filter(|it| !it.system && !it.deleted);
         own.any(|it| !it.recovered) || self.exceeded().any(|it| it.measured.is_none())
     }

@@ -1,10 +1,11 @@
 //! Synthetic recordings of workloads, on the time axis of the good run: m2 is without power from 10 s to 40 s.
 
+use regent_model::config::Budgets;
+
 use super::line::{Container, Endpoint, Kind, Lease, Line, Phase, Pod, Service, Slice, State};
-use crate::config::Budgets;
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Evidence;
-use crate::verify::fixture::evidence;
+use crate::clock::Moment;
+use crate::evidence::Evidence;
+use crate::fixture::evidence;
 
 pub(super) fn at(second: u64) -> Moment {
     Moment(second * 1_000_000)
@@ -91,7 +92,7 @@ pub(super) fn single_replica() -> Vec<Line> {
 
 /// A run in which `default/shop` is out for 40 s, `default/leader` is unheld for 2 s, and a container on w1 runs out of
 /// memory twice. `budgets` are the keys of that section of `cluster.yaml`.
-pub(in crate::verify) fn affected(budgets: &str) -> Evidence {
+pub(crate) fn affected(budgets: &str) -> Evidence {
     let mut lines = single_replica();
     let killed = restarted(pod("b", "w1"), 2, "OOMKilled", 137);
     lines.extend([
@@ -107,7 +108,7 @@ pub(in crate::verify) fn affected(budgets: &str) -> Evidence {
 
 /// A run in which the watch of EndpointSlices is broken from 15 s to 35 s, and then shows `default/shop` without an
 /// endpoint for a second.
-pub(in crate::verify) fn out_unobserved(budgets: &str) -> Evidence {
+pub(crate) fn out_unobserved(budgets: &str) -> Evidence {
     let (kind, from) = (Kind::EndpointSlices, at(15));
     let mut evidence = run_with(vec![
         line(0, "default/a", State::Pod(pod("a", "w1"))),
@@ -121,7 +122,7 @@ pub(in crate::verify) fn out_unobserved(budgets: &str) -> Evidence {
 }
 
 /// Breaks the watch of EndpointSlices for the 5 s in which it notices the loss of its API server.
-pub(in crate::verify) fn lose_api_server(evidence: &mut Evidence) {
+pub(crate) fn lose_api_server(evidence: &mut Evidence) {
     let (kind, from) = (Kind::EndpointSlices, at(9));
     let gap = line(14, "", State::Gap { kind, from });
     evidence.optional.workloads.push(gap);
@@ -129,33 +130,33 @@ pub(in crate::verify) fn lose_api_server(evidence: &mut Evidence) {
 
 fn parsed(budgets: &str) -> Budgets {
     let text = format!("apiVersion: regent/v1\nname: demo\nbudgets: {{{budgets}}}\n");
-    let machine = crate::config::Machine::default();
-    let loaded = crate::config::load(&text, "cluster.yaml", &machine);
+    let machine = regent_model::config::Machine::default();
+    let loaded = regent_model::config::load(&text, "cluster.yaml", &machine);
     loaded.unwrap().spec.budgets
 }
 
 /// Removes the lines from this second on, except the recording's end.
-pub(in crate::verify) fn forget_from(evidence: &mut Evidence, second: u64) {
+pub(crate) fn forget_from(evidence: &mut Evidence, second: u64) {
     let lines = &mut evidence.optional.workloads;
     lines.retain(|line| line.at < at(second) || line.state == State::End);
 }
 
 /// Makes the API refuse the watch of EndpointSlices.
-pub(in crate::verify) fn refuse_slices(evidence: &mut Evidence) {
+pub(crate) fn refuse_slices(evidence: &mut Evidence) {
     let (kind, why) = (Kind::EndpointSlices, "forbidden".to_owned());
     let refusal = line(70, "", State::Unreadable { kind, why });
     evidence.optional.workloads.push(refusal);
 }
 
 /// Breaks the watch of pods from this second to the end.
-pub(in crate::verify) fn lose_api(evidence: &mut Evidence, second: u64) {
+pub(crate) fn lose_api(evidence: &mut Evidence, second: u64) {
     let (kind, from) = (Kind::Pods, at(second));
     let gap = line(70, "", State::Gap { kind, from });
     evidence.optional.workloads.push(gap);
 }
 
 /// Replaces every occurrence of a text in the recording.
-pub(in crate::verify) fn rename(evidence: &mut Evidence, from: &str, to: &str) {
+pub(crate) fn rename(evidence: &mut Evidence, from: &str, to: &str) {
     let json = serde_json::to_string(&evidence.optional.workloads).unwrap();
     let quoted = serde_json::to_string(to).unwrap();
     let json = json.replace(from, &quoted[1..quoted.len() - 1]);

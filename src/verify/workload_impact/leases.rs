@@ -7,7 +7,7 @@ use super::line::{Kind, Lease};
 use super::spans::{NEVER, Span, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
-use crate::verify::clock::millis;
+use crate::clock::millis;
 
 /// Returns the affected Leases, and the number of the user's Leases that were held at some time.
 pub(super) fn all(timeline: &Timeline<'_>) -> (Vec<LeaseImpact>, usize) {

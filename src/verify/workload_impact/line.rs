@@ -4,11 +4,11 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::verify::clock::Moment;
+use crate::clock::Moment;
 
 /// A new state of an object, or of the recording.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::verify) struct Line {
+pub(crate) struct Line {
     /// When regent learned of it.
     #[serde(rename = "at_us")]
     pub(super) at: Moment,

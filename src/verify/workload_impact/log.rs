@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use super::line::{Kind, Lease, Line, State};
 use super::reduce::Object;
-use crate::verify::clock::{Clock, Moment};
+use crate::clock::{Clock, Moment};
 
 /// The cap on lines plus endpoints, so that a flapping cluster cannot exhaust memory. 5,000 pods need about 10,000.
 const CAPACITY: usize = 500_000;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use regent_infra::fault::{Effect, Fault};
+
 use super::spans::{NEVER, Span};
 use super::timeline::Timeline;
-use crate::infra::fault::{Effect, Fault};
-use crate::verify::clock::Moment;
-use crate::verify::evidence::RunRecord;
-use crate::verify::observation::{Observation, Occurrence};
+use crate::clock::Moment;
+use crate::evidence::RunRecord;
+use crate::observation::{Observation, Occurrence};
 
 /// Pod statuses that arrive this soon after a loss were written before it. A kubelet also renews its Lease this often.
 const IN_FLIGHT: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use super::losses::{Loss, Losses};
 use super::spans::{NEVER, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
-use crate::verify::clock::{Moment, millis};
+use crate::clock::{Moment, millis};
 
 /// The versions of the pods of one name, or of one pod.
 type Versions<'t, 'a> = &'t [Version<'a, Pod>];

@@ -1,11 +1,11 @@
 //! Reduces the API's objects to the few fields that the analysis needs. The rest is skipped while parsing.
 
 use jiff::Timestamp;
+use regent_clients::kubernetes::VERIFICATION;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::line::{self, Kind, Phase, State};
-use crate::clients::kubernetes::VERIFICATION;
 
 /// Defines structs whose fields are all optional in JSON.
 macro_rules! partial {

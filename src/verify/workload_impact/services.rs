@@ -9,7 +9,7 @@ use super::pods::Lives;
 use super::spans::{NEVER, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
-use crate::verify::clock::{Moment, millis};
+use crate::clock::{Moment, millis};
 
 #[derive(Default)]
 pub(super) struct Services<'a> {

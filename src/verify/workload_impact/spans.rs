@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::verify::clock::Moment;
+use crate::clock::Moment;
 
 /// The time from the first moment up to the second.
 pub(super) type Span = (Moment, Moment);

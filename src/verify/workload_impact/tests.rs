@@ -4,7 +4,7 @@ use super::fixture::{at, lease, line, pod, restarted, run_with, single_replica, 
 use super::line::{Attachment, Kind, Lease, Node, Phase, Pod, Service, State, Volume};
 use super::log::Log;
 use super::{Evidence, Line, Observation, StuckCause, WorkloadImpact, of_probe, of_run};
-use crate::verify::observation::Occurrence;
+use crate::observation::Occurrence;
 
 fn impact(lines: Vec<Line>) -> WorkloadImpact {
     of_run(&run_with(lines)).unwrap()
@@ -73,7 +73,7 @@ fn a_restarted_pod_must_also_be_ready() {
 
 #[test]
 fn each_fault_takes_pods_away_as_its_effect_says() {
-    for fault in crate::infra::fault::Fault::ALL {
+    for fault in regent_infra::fault::Fault::ALL {
         let expected = match fault.name() {
             "power-cut" | "kill" | "stop" | "reset" => vec![(0.0, 40.0)],
             "pause" | "link-down" => vec![(0.0, 30.0)],

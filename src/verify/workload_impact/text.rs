@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
+use regent_model::text::printable;
+
 use super::findings::{
     ContainerRestarts, LeaseImpact, PodMove, ServiceImpact, StuckCause, StuckVolume, WorkloadImpact,
 };
-use crate::text::printable;
-use crate::verify::summary::seconds;
+use crate::summary::seconds;
 
 /// The most rows of each kind in the default output, and with `--verbose`.
 const BRIEF_ROWS: usize = 3;
@@ -17,18 +18,18 @@ const NOTABLE_GAP_MS: f64 = 6000.0;
 
 /// One finding.
 #[derive(serde::Serialize)]
-pub(in crate::verify) struct Row {
-    pub(in crate::verify) kind: &'static str,
-    pub(in crate::verify) name: String,
-    pub(in crate::verify) system: bool,
+pub(crate) struct Row {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    pub(crate) system: bool,
     /// Its start, from the fault.
-    pub(in crate::verify) at_ms: Option<f64>,
-    pub(in crate::verify) what: String,
+    pub(crate) at_ms: Option<f64>,
+    pub(crate) what: String,
 }
 
 impl WorkloadImpact {
     /// Returns every finding, grouped by kind.
-    pub(in crate::verify) fn rows(&self) -> Vec<Row> {
+    pub(crate) fn rows(&self) -> Vec<Row> {
         let row = |kind, name: &String, system, at_ms, what| Row {
             kind,
             name: name.clone(),
@@ -66,7 +67,7 @@ impl WorkloadImpact {
     }
 
     /// Returns the limits of the findings, one sentence each.
-    pub(in crate::verify) fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some((first, others)) = self.unreadable.split_first() {
             notes.push(match others.len() {
@@ -96,7 +97,7 @@ impl WorkloadImpact {
     }
 
     /// Counts the user's objects, such as `2 Services, 5 pods and 1 Lease`.
-    pub(in crate::verify) fn counts(&self) -> String {
+    pub(crate) fn counts(&self) -> String {
         format!(
             "{}, {} and {}",
             counted(self.watched.services, "Service"),
@@ -107,7 +108,7 @@ impl WorkloadImpact {
 
     /// Returns the terminal's section, with a blank line after it; empty if there is nothing to say. Objects of the
     /// system appear only if `verbose`. `rest` names the place that lists every finding.
-    pub(in crate::verify) fn section(&self, verbose: bool, rest: &str) -> String {
+    pub(crate) fn section(&self, verbose: bool, rest: &str) -> String {
         let mut rows = self.rows();
         rows.retain(|row| verbose || !row.system);
         let most = if verbose { VERBOSE_ROWS } else { BRIEF_ROWS };
@@ -140,7 +141,7 @@ impl WorkloadImpact {
     }
 
     /// Names the user's Service with the longest outage; None if none had one.
-    pub(in crate::verify) fn worst_outage(&self) -> Option<String> {
+    pub(crate) fn worst_outage(&self) -> Option<String> {
         let own = self.services.iter();
         let mut down = own.filter(|it| !it.system && it.outage_ms > 0.0);
         let worst = down.next()?;
@@ -157,7 +158,7 @@ impl WorkloadImpact {
     }
 
     /// The longest outage among the user's Services; None if one did not end.
-    pub(in crate::verify) fn longest_outage_ms(&self) -> Option<f64> {
+    pub(crate) fn longest_outage_ms(&self) -> Option<f64> {
         let mut own = self.services.iter().filter(|it| !it.system);
         own.try_fold(0.0, |longest, it| {
             (!it.is_down()).then_some(it.outage_ms.max(longest))
@@ -165,7 +166,7 @@ impl WorkloadImpact {
     }
 
     /// Sums up the effect on the user's objects; None if there are none.
-    pub(in crate::verify) fn sentence(&self) -> Option<String> {
+    pub(crate) fn sentence(&self) -> Option<String> {
         let mut own = self.services.iter().filter(|it| !it.system);
         let degraded = own.find(|it| it.degraded_ms > 0.0).map(|it| {
             let time = seconds(it.degraded_ms);

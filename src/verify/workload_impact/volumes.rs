@@ -8,7 +8,7 @@ use super::losses::Losses;
 use super::spans::{Span, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
-use crate::verify::clock::millis;
+use crate::clock::millis;
 
 /// The cause, the claim and the node of a wait.
 type Wait<'a> = (StuckCause, Option<String>, &'a str);

@@ -11,7 +11,9 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::Response;
 use hyper::body::{Bytes, Incoming};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use regent_clients::kubernetes::server_message;
 use regent_load::{Client, Endpoint};
+use regent_model::node_time;
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -19,9 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::line::{Kind, Line, State};
 use super::log::Log;
 use super::reduce::{Metadata, Object};
-use crate::clients::kubernetes::server_message;
-use crate::node_time;
-use crate::verify::clock::{Clock, Moment};
+use crate::clock::{Clock, Moment};
 
 /// The page size of lists: what kubectl uses.
 const PAGE: usize = 500;
@@ -45,7 +45,7 @@ const FIRST_LISTS: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The watches of all resources, which run until they are dropped.
-pub(in crate::verify) struct Watches {
+pub(crate) struct Watches {
     log: SharedLog,
     clock: Clock,
     _tasks: JoinSet<()>,
@@ -62,7 +62,7 @@ impl SharedLog {
 
 impl Watches {
     /// Starts the watches. Returns when every resource is listed or refused, or `interrupt` is cancelled.
-    pub(in crate::verify) async fn start(
+    pub(crate) async fn start(
         endpoint: &Endpoint,
         clock: Clock,
         interrupt: &CancellationToken,
@@ -100,13 +100,13 @@ impl Watches {
     }
 
     /// Returns the recording up to now.
-    pub(in crate::verify) fn lines(&self) -> Vec<Line> {
+    pub(crate) fn lines(&self) -> Vec<Line> {
         let log = self.log.lock();
         log.until(self.clock.now())
     }
 
     /// Whether the Service `namespace/name` is known not to exist.
-    pub(in crate::verify) fn lacks_service(&self, name: &str) -> bool {
+    pub(crate) fn lacks_service(&self, name: &str) -> bool {
         self.log.lock().lacks(Kind::Services, name)
     }
 }

@@ -10,6 +10,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rcgen::SanType;
+use regent_testing::authority::Authority;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -18,9 +19,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::line::{Kind, Line, State};
 use super::reduce::Object;
 use super::{Watches, of_probe};
-use crate::clients::kubernetes::authority::Authority;
-use crate::verify::clock::Clock;
-use crate::verify::kubeconfig;
+use crate::clock::Clock;
+use crate::kubeconfig;
 
 /// A status and a body. Without a body the response never ends, as on a server that has died.
 type Reply = (u16, Option<String>);

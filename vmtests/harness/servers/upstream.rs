@@ -8,12 +8,12 @@ use regent::config::{ClusterSpec, Driver, PodNetwork};
 use regent::event::Events;
 use regent::plan::derive::{self, ReferencedFiles};
 use regent::store::image::{self, NodeImage};
+use regent_testing::registry::Options;
 
 use super::Servers;
 use crate::harness::lab::Result;
 use crate::harness::mirror::{self, MirrorFiles};
 use crate::harness::place;
-use crate::harness::registry::Options;
 
 /// The release of Kubernetes for scenarios that upgrade nothing. It is the only one that CI installs.
 pub const VERSION: &str = "1.34.3";

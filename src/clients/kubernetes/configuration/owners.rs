@@ -1,10 +1,10 @@
 //! The parts of an adopted cluster's kubeadm configuration that `cluster.yaml` cannot express. They stay the owner's.
 
+use regent_model::config::{Endpoint, KubernetesVersion, can_set_flag};
+use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
 use super::{KubeadmSettings, VERSION};
-use crate::config::{Endpoint, KubernetesVersion, can_set_flag};
-use crate::plan::Plan;
 
 /// Each component's key in `cluster.yaml`, and the JSON pointer of its flags in kubeadm's configuration.
 const FLAGS: [(&str, &str); 4] = [
@@ -15,7 +15,7 @@ const FLAGS: [(&str, &str); 4] = [
 ];
 
 /// Returns `extraArgs` as v1beta4's list of `name` and `value`. v1beta3 has a map.
-pub(crate) fn flag_list(flags: &Value) -> Vec<Value> {
+pub fn flag_list(flags: &Value) -> Vec<Value> {
     match flags {
         Value::Array(all) => all.clone(),
         Value::Object(all) => {
@@ -27,7 +27,7 @@ pub(crate) fn flag_list(flags: &Value) -> Vec<Value> {
 }
 
 /// Splits a component's `extraArgs` into those that `cluster.yaml` can hold, and the owner's: reserved and repeated flags.
-pub(crate) fn split_flags(component: &str, flags: &Value) -> (Vec<Value>, Vec<Value>) {
+pub fn split_flags(component: &str, flags: &Value) -> (Vec<Value>, Vec<Value>) {
     let all = flag_list(flags);
     let fits_the_file = |flag: &Value| {
         let times = all.iter().filter(|it| it["name"] == flag["name"]).count();
@@ -39,7 +39,7 @@ pub(crate) fn split_flags(component: &str, flags: &Value) -> (Vec<Value>, Vec<Va
 
 impl KubeadmSettings {
     /// Whether these stored settings are what the plan asks for.
-    pub(crate) fn fits(&self, plan: &Plan) -> bool {
+    pub fn fits(&self, plan: &Plan) -> bool {
         let planned = Self::of(plan).ok();
         planned.is_none_or(|planned| planned.with_owners(self, plan) == *self)
     }
@@ -78,9 +78,10 @@ impl KubeadmSettings {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::PodNetwork;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::config::PodNetwork;
-    use crate::plan::derive::tests::planned;
 
     fn adopted(verbosity: &str) -> Plan {
         planned(|spec| {
@@ -88,7 +89,7 @@ mod tests {
             own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
             (own.count, own.endpoint) = (1, Endpoint::None);
             (spec.workers.count, spec.network.cni) = (0, PodNetwork::None);
-            spec.load_balancer.tuning = crate::config::Tuning::KubeadmDocs;
+            spec.load_balancer.tuning = regent_model::config::Tuning::KubeadmDocs;
             spec.kubeadm.extra_args.api_server = [("v".to_owned(), verbosity.to_owned())].into();
         })
     }

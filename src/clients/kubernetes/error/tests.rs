@@ -11,13 +11,13 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::civil::{Date, date};
 use rcgen::SanType;
+use regent_model::event::chain;
+use regent_testing::authority::Authority;
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::clients::kubernetes::authority::Authority;
-use crate::clients::kubernetes::{Access, Kubernetes, check_admin_kubeconfig};
-use crate::event::chain;
+use crate::kubernetes::{Access, Kubernetes, check_admin_kubeconfig};
 
 const EXPIRED: Option<Date> = Some(date(2020, 3, 4));
 

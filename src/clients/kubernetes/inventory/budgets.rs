@@ -16,17 +16,18 @@ const STARTUP: SignedDuration = SignedDuration::from_mins(5);
 
 /// A disruption budget that stops the drain of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct BlockedDrain {
+#[doc(hidden)]
+pub struct BlockedDrain {
     /// The budget, as `namespace/name`.
-    pub(crate) budget: String,
+    pub budget: String,
     /// A pod that it protects, as `namespace/name`.
-    pub(crate) pod: String,
-    pub(crate) outlook: Outlook,
+    pub pod: String,
+    pub outlook: Outlook,
 }
 
 /// Why a budget blocks, and so whether waiting can help.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outlook {
+pub enum Outlook {
     /// It requires every replica.
     NoSpareReplica,
     /// Another budget selects the same pod. The API server refuses to evict such a pod.
@@ -41,7 +42,7 @@ pub(crate) enum Outlook {
 
 impl Outlook {
     /// Why the budget blocks, and the fix.
-    pub(crate) fn explain(&self) -> (String, &'static str) {
+    pub fn explain(&self) -> (String, &'static str) {
         match self {
             Self::NoSpareReplica => (
                 "it requires every replica".to_owned(),
@@ -72,7 +73,7 @@ impl Outlook {
 
 impl Inventory {
     /// The budgets that would stop the drain of each of these nodes, taken one at a time.
-    pub(crate) fn blocked_drains<'n>(
+    pub fn blocked_drains<'n>(
         &self,
         nodes: impl Iterator<Item = &'n str>,
         now: Timestamp,
@@ -191,7 +192,7 @@ fn is_pending(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
 }
 
-pub(in crate::clients::kubernetes) fn is_ready(pod: &Pod) -> bool {
+pub(in crate::kubernetes) fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|it| &it.conditions);
     let mut conditions = conditions.flatten();
     conditions.any(|it| it.type_ == "Ready" && it.status == "True")
@@ -218,7 +219,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::clients::kubernetes::inventory::tests::{inventory, pod};
+    use crate::kubernetes::inventory::tests::{inventory, pod};
 
     /// A budget for `app=db` with these expected, desired and healthy counts.
     fn budget(name: &str, [expected, desired, healthy]: [i32; 3]) -> Value {

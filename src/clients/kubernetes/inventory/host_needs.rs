@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use camino::Utf8Path;
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, NodeSpec, PodSpec};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, NodeSpec, PersistentVolume, PodSpec};
 use kube::api::ObjectMeta;
+use regent_model::event::abridged;
 use serde_json::{Value, json};
 
 use super::host_paths::{is_node_state, is_system, normalized};
 use super::{Inventory, qualified, selectors};
-use crate::clients::kubernetes::labels::taint_of;
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, LabelsAndTaints};
-use crate::event::abridged;
+use crate::kubernetes::labels::taint_of;
+use crate::kubernetes::{Kubernetes, KubernetesError, LabelsAndTaints};
 
 /// Something on a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HostNeed {
+#[doc(hidden)]
+pub enum HostNeed {
     /// A program, with its package in each operating system family.
     Program {
         name: &'static str,
@@ -91,18 +92,19 @@ const INSTALLED: [&str; 12] = [
 
 /// A need, and the objects that have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Needed {
-    pub(crate) need: HostNeed,
+#[doc(hidden)]
+pub struct Needed {
+    pub need: HostNeed,
     by: BTreeSet<String>,
     /// Whether pods would be scheduled on the node and fail to start.
-    pub(crate) blocks_pods: bool,
+    pub blocks_pods: bool,
     /// False if the need depends on how a driver is configured, or if something else may create the path.
-    pub(crate) is_certain: bool,
+    pub is_certain: bool,
 }
 
 impl Needed {
     /// The first objects that have the need.
-    pub(crate) fn users(&self) -> String {
+    pub fn users(&self) -> String {
         abridged(&Vec::from_iter(self.by.iter().cloned()), 3)
     }
 }
@@ -163,7 +165,7 @@ fn host_paths(pod: &PodSpec) -> impl Iterator<Item = (&HostPathVolumeSource, &st
 
 /// The objects whose pods may come to a new node.
 #[derive(Debug, Default)]
-pub(crate) struct Workloads {
+pub struct Workloads {
     inventory: Inventory,
     daemon_sets: Vec<DaemonSet>,
     /// The installed CSI drivers, which may have no volume yet.
@@ -171,8 +173,21 @@ pub(crate) struct Workloads {
 }
 
 impl Workloads {
+    /// A cluster that has only these objects.
+    pub fn of(volumes: Vec<PersistentVolume>, daemon_sets: Vec<DaemonSet>) -> Self {
+        let inventory = Inventory {
+            volumes,
+            ..Inventory::default()
+        };
+        Self {
+            inventory,
+            daemon_sets,
+            drivers: Vec::new(),
+        }
+    }
+
     /// The needs on a node with this name, labels and taints.
-    pub(crate) fn needs(&self, name: &str, settings: &LabelsAndTaints) -> Vec<Needed> {
+    pub fn needs(&self, name: &str, settings: &LabelsAndTaints) -> Vec<Needed> {
         let mut labels = settings.labels.clone();
         labels.insert(selectors::HOSTNAME.to_owned(), name.to_owned());
         let node = Node {
@@ -272,7 +287,7 @@ impl Workloads {
 }
 
 /// Says what these PersistentVolumes need on every server that mounts them, one line for each need.
-pub(crate) fn volume_needs(volumes: &[Value]) -> Vec<String> {
+pub fn volume_needs(volumes: &[Value]) -> Vec<String> {
     let mut needs = Needs::default();
     for volume in volumes {
         let name = volume["metadata"]["name"].as_str().unwrap_or_default();
@@ -291,7 +306,7 @@ pub(crate) fn volume_needs(volumes: &[Value]) -> Vec<String> {
 
 impl Kubernetes {
     /// Reads the objects whose pods may come to a new node.
-    pub(crate) async fn workloads(&self) -> Result<Workloads, KubernetesError> {
+    pub async fn workloads(&self) -> Result<Workloads, KubernetesError> {
         let (inventory, daemon_sets, drivers) = futures::try_join!(
             self.inventory(),
             self.daemon_set_objects(),
@@ -305,7 +320,7 @@ impl Kubernetes {
     }
 
     /// Lists all DaemonSets.
-    pub(crate) async fn daemon_set_objects<T: serde::de::DeserializeOwned>(
+    pub async fn daemon_set_objects<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<Vec<T>, KubernetesError> {
         self.list_in_pages("/apis/apps/v1/daemonsets", "list DaemonSets")
@@ -313,22 +328,7 @@ impl Kubernetes {
     }
 
     /// Lists the Nodes with all their fields.
-    pub(crate) async fn node_objects(&self) -> Result<Vec<Value>, KubernetesError> {
+    pub async fn node_objects(&self) -> Result<Vec<Value>, KubernetesError> {
         self.list_in_pages("/api/v1/nodes", "list the nodes").await
-    }
-}
-
-#[cfg(test)]
-impl Workloads {
-    /// A cluster with these objects.
-    pub(crate) fn of(objects: &[Value]) -> Self {
-        let sets = objects.iter().filter(|it| it["kind"] == "DaemonSet");
-        Self {
-            inventory: super::tests::inventory(objects),
-            daemon_sets: sets
-                .map(|it| serde_json::from_value(it.clone()).unwrap())
-                .collect(),
-            drivers: Vec::new(),
-        }
     }
 }

@@ -9,23 +9,25 @@ use kube::api::ObjectMeta;
 use super::host_paths::{data_paths, is_system, normalized};
 use super::selectors::{matches_node, requirements, selects, tolerates};
 use super::{Inventory, qualified};
-use crate::clients::kubernetes::VERIFICATION;
+use crate::kubernetes::VERIFICATION;
 
 /// The annotation of a PersistentVolume or a pod template whose data may be deleted.
 const GIVEN_UP: &str = "regent/given-up";
 
 /// A place on a node's disk that can hold user data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LocalData {
-    pub(crate) kind: DataKind,
+#[doc(hidden)]
+pub struct LocalData {
+    pub kind: DataKind,
     /// Where the files would be. A CSI driver does not tell.
-    pub(crate) path: Option<Utf8PathBuf>,
-    pub(crate) confidence: Confidence,
+    pub path: Option<Utf8PathBuf>,
+    pub confidence: Confidence,
 }
 
 /// The objects that refer to the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum DataKind {
+#[doc(hidden)]
+pub enum DataKind {
     /// A `hostPath` volume of these pods and workloads, such as `Pod shop/db-0`.
     HostPath(Vec<String>),
     /// A PersistentVolume, and the claim that it is or was bound to.
@@ -36,7 +38,7 @@ pub(crate) enum DataKind {
 
 /// How sure the API alone is that the node holds the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Confidence {
+pub enum Confidence {
     /// Only files at the path would show it.
     Possible,
     /// The node holds it, unless the path turns out to be empty.
@@ -47,7 +49,7 @@ pub(crate) enum Confidence {
 
 impl Inventory {
     /// Every place on the node that an object of the cluster can keep data in.
-    pub(crate) fn local_data(&self, node: &str) -> Vec<LocalData> {
+    pub fn local_data(&self, node: &str) -> Vec<LocalData> {
         let (pods, node) = (self.pods_on(node), self.node(node));
         let volumes = self.volumes.iter();
         let volumes = volumes.filter_map(|volume| self.volume_on(volume, &node, pods));
@@ -205,7 +207,7 @@ mod tests {
 
     use super::Confidence::{Certain, Likely, Possible};
     use super::*;
-    use crate::clients::kubernetes::inventory::tests::{inventory, pod};
+    use crate::kubernetes::inventory::tests::{inventory, pod};
 
     fn on_w1(objects: &[Value]) -> Vec<Confidence> {
         let found = inventory(objects).local_data("w1").into_iter();

@@ -15,25 +15,27 @@ use serde::Deserialize;
 use self::index::{Group, Index};
 use super::selectors::as_text;
 use super::{Confidence, Inventory, Outlook, qualified};
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
+use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// An object that the loss or the drain of one node affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Risk {
-    pub(crate) kind: RiskKind,
+#[doc(hidden)]
+pub struct Risk {
+    pub kind: RiskKind,
     /// The object, such as `Deployment shop/web`.
-    pub(crate) object: String,
+    pub object: String,
     /// The affected Services, as `namespace/name`.
-    pub(crate) services: Vec<String>,
-    pub(crate) node: String,
+    pub services: Vec<String>,
+    pub node: String,
     /// The namespace of the pods.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// A label selector of the pods, or a pod's name. For a blocked drain it is the budget's selector.
-    pub(crate) selector: String,
+    pub selector: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum RiskKind {
+#[doc(hidden)]
+pub enum RiskKind {
     /// A fail-closed webhook has this many Ready backends, all on the node.
     Webhook { backends: usize },
     /// All Ready replicas are on the node.
@@ -76,7 +78,7 @@ impl Webhooks {
 
 impl Kubernetes {
     /// Reads the cluster's workloads, and returns their risks.
-    pub(crate) async fn risks(&self, now: Timestamp) -> Result<Vec<Risk>, KubernetesError> {
+    pub async fn risks(&self, now: Timestamp) -> Result<Vec<Risk>, KubernetesError> {
         let backends = async |kind: &str| {
             let resource = kind.to_ascii_lowercase();
             let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}s");

@@ -1,5 +1,6 @@
+use regent_model::fixture::planned;
+
 use super::*;
-use crate::plan::derive::tests::planned;
 
 /// If the only node ran the application, added nodes must accept it too, or it has nowhere to run when that node is
 /// lost.

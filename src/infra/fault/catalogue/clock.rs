@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use crate::config::Driver;
-use crate::infra::fault::definition::{
+use regent_model::config::Driver;
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::node_clock;
+
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::infra::fault::script::STATE_DIR;
-use crate::infra::fault::{Parameter, Reach};
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
-use crate::plan::render::node_clock;
+use crate::fault::script::STATE_DIR;
+use crate::fault::{Parameter, Reach};
+use crate::provider::Strength;
 
 pub(super) struct ClockAhead(pub(super) Duration);
 

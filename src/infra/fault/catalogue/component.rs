@@ -1,13 +1,14 @@
 //! `component-kill`, `component-pause` and `component-stop`: one Kubernetes component of the node fails.
 
-use crate::infra::fault::definition::{
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::balancer::Balancer;
+
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::infra::fault::script::STATE_DIR;
-use crate::infra::fault::{Component, Parameter, Reach};
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
-use crate::plan::render::balancer::Balancer;
+use crate::fault::script::STATE_DIR;
+use crate::fault::{Component, Parameter, Reach};
+use crate::provider::Strength;
 
 pub(super) struct ComponentKill(pub(super) Component);
 

@@ -1,13 +1,14 @@
 //! `disk-full`: a file takes every free block of the disk that etcd writes to.
 
-use crate::config::Driver;
-use crate::infra::fault::Reach;
-use crate::infra::fault::definition::{
+use regent_model::config::Driver;
+use regent_model::plan::NodePlan;
+
+use crate::fault::Reach;
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::infra::fault::script::STATE_DIR;
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
+use crate::fault::script::STATE_DIR;
+use crate::provider::Strength;
 
 /// Sets `data` to etcd's directory, or to the kubelet's on a node without etcd.
 const DATA: &str = "data=$REGENT_ETCD_DATA; [ -d $data ] || data=/var/lib/kubelet\n";

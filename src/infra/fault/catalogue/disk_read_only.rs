@@ -2,13 +2,14 @@
 //!
 //! etcd already has its files open, so it is killed, as its next write would have ended it.
 
-use crate::infra::fault::Reach;
-use crate::infra::fault::definition::{
+use regent_model::plan::NodePlan;
+
+use crate::fault::Reach;
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::infra::fault::script::STATE_DIR;
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
+use crate::fault::script::STATE_DIR;
+use crate::provider::Strength;
 
 /// The mount source that identifies the overlay.
 const READ_ONLY: &str = "regent-read-only";

@@ -1,13 +1,14 @@
 //! `etcd-partition`: nftables drops all traffic on etcd's peer port.
 
-use crate::clients::etcd;
-use crate::infra::fault::Reach;
-use crate::infra::fault::definition::{
+use regent_clients::etcd;
+use regent_model::plan::{NodePlan, Plan};
+
+use crate::fault::Reach;
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::infra::fault::script;
-use crate::infra::provider::Strength;
-use crate::plan::{NodePlan, Plan};
+use crate::fault::script;
+use crate::provider::Strength;
 
 const INBOUND: &str = "regent-partition";
 const OUTBOUND: &str = "regent-outbound-partition";

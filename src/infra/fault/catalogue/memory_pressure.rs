@@ -1,13 +1,14 @@
 //! `memory-pressure`: a tmpfs takes the node's free memory. Unlike a process, it cannot be OOM-killed.
 
-use crate::config::Driver;
-use crate::infra::fault::Reach;
-use crate::infra::fault::definition::{
+use regent_model::config::Driver;
+use regent_model::plan::NodePlan;
+
+use crate::fault::Reach;
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage, Trial,
 };
-use crate::infra::fault::script::STATE_DIR;
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
+use crate::fault::script::STATE_DIR;
+use crate::provider::Strength;
 
 /// The MiB that stay free. The kubelet reports pressure below 100, and regent must still be able to log in.
 const SPARE: u32 = 64;

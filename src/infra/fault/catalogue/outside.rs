@@ -1,8 +1,9 @@
 //! The faults that a provider injects from outside the node. Each provider implements them, and reports their strength.
 
-use crate::config::Driver;
-use crate::infra::fault::definition::{About, Effect, ServerImpact};
-use crate::infra::provider::Fault;
+use regent_model::config::Driver;
+
+use crate::fault::definition::{About, Effect, ServerImpact};
+use crate::provider::Fault;
 
 const ALL_DRIVERS: &[Driver] = &[Driver::Lxc, Driver::Qemu];
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::infra::fault::definition::{
+use regent_model::plan::NodePlan;
+
+use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Trial,
 };
-use crate::infra::fault::script;
-use crate::infra::fault::{Parameter, Reach};
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
+use crate::fault::script;
+use crate::fault::{Parameter, Reach};
+use crate::provider::Strength;
 
 const TABLE: &str = "regent-delay";
 

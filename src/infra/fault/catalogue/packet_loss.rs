@@ -1,12 +1,11 @@
 //! `packet-loss` and `outbound-loss`: nftables drops a share of the packets.
 
-use crate::infra::fault::definition::{
-    About, Effect, InNodeFault, Measurement, Revert, ServerImpact,
-};
-use crate::infra::fault::script;
-use crate::infra::fault::{Parameter, Reach};
-use crate::infra::provider::Strength;
-use crate::plan::NodePlan;
+use regent_model::plan::NodePlan;
+
+use crate::fault::definition::{About, Effect, InNodeFault, Measurement, Revert, ServerImpact};
+use crate::fault::script;
+use crate::fault::{Parameter, Reach};
+use crate::provider::Strength;
 
 const INBOUND: &str = "regent-loss";
 const OUTBOUND: &str = "regent-outbound-loss";

@@ -1,5 +1,6 @@
+use regent_testing::skipped;
+
 use super::*;
-use crate::skipped;
 
 /// The check reports a directory that cannot hold an overlay, and leaves nothing behind.
 #[test]

@@ -3,19 +3,19 @@
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_clients::kubernetes;
+use regent_model::config::yaml;
+use regent_model::event::{Events, chain};
+use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
 use super::document::Document;
 use super::kubeconfig_file::KubeconfigFile;
 use super::state::State;
 use super::{AccessError, api_address};
-use crate::clients::kubernetes;
-use crate::config::yaml;
-use crate::event::{Events, chain};
-use crate::infra::host::user::User;
-use crate::infra::lab::own::is_another;
-use crate::infra::lab::{LabError, LabPaths};
-use crate::plan::Plan;
+use crate::host::user::User;
+use crate::lab::own::is_another;
+use crate::lab::{LabError, LabPaths};
 
 /// A name in every API server certificate that kubeadm issues, so that 127.0.0.1 need not be in them.
 const TLS_SERVER_NAME: &str = "kubernetes";
@@ -199,7 +199,7 @@ pub(super) fn ensure(
 }
 
 /// Copies a new admin kubeconfig into the contexts, if the plan has one.
-pub(crate) fn refresh_context(paths: &LabPaths, plan: &Plan, events: &Events) {
+pub fn refresh_context(paths: &LabPaths, plan: &Plan, events: &Events) {
     if plan.access.kubeconfig.context {
         refresh(paths, events);
     }
@@ -270,7 +270,7 @@ fn remove_or_warn(paths: &LabPaths, file: &KubeconfigFile, events: &Events) -> b
 }
 
 /// Removes the lab's contexts, and runs `down`. A kubeconfig that cannot be written never blocks it.
-pub(in crate::infra::lab) fn removing_context(
+pub(in crate::lab) fn removing_context(
     paths: &LabPaths,
     events: &Events,
     down: impl FnOnce() -> Result<(), LabError>,
@@ -295,12 +295,14 @@ pub(in crate::infra::lab) fn removing_context(
 }
 
 /// Gives the copy of a snapshot, which is about to replace the lab, the lab's present port and kubeconfigs.
-pub(in crate::infra::lab) fn carry_over(lab: &LabPaths, copy: &Utf8Path) -> Result<(), LabError> {
+pub(in crate::lab) fn carry_over(lab: &LabPaths, copy: &Utf8Path) -> Result<(), LabError> {
     let path = copy.join(lab.access().file_name().unwrap_or_default());
     let state = State::read(lab).unwrap_or_default();
     match state == State::default() && !path.exists() {
         true => Ok(()),
-        false => crate::file::write_json(&path, &state).map_err(LabError::io("writing", &path)),
+        false => {
+            regent_model::file::write_json(&path, &state).map_err(LabError::io("writing", &path))
+        }
     }
 }
 

@@ -5,9 +5,8 @@
 
 use std::ops::Range;
 
+use regent_model::config::yaml;
 use serde_json::{Map, Value, json};
-
-use crate::config::yaml;
 
 const CURRENT: &str = "current-context";
 

@@ -54,7 +54,8 @@ pub enum AccessError {
 
 impl AccessError {
     /// What the user can do about it.
-    pub(crate) fn remedy(&self) -> String {
+    #[doc(hidden)]
+    pub fn remedy(&self) -> String {
         const OTHER_FILE: &str =
             "or set KUBECONFIG to another file, or remove `kubeconfig` from cluster.yaml";
         match self {

@@ -6,12 +6,12 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file;
 use serde::{Deserialize, Serialize};
 
 use super::AccessError;
 use super::document::Document;
-use crate::file;
-use crate::infra::host::user::User;
+use crate::host::user::User;
 
 /// The largest kubeconfig that regent edits: about 2000 clusters with embedded certificates.
 const MAX_BYTES: u64 = 16 << 20;

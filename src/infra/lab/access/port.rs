@@ -6,19 +6,19 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_clients::kubernetes::{Backends, Kubernetes};
+use regent_model::config::{PortMapping, PortTarget};
+use regent_model::event::chain;
 use serde::{Deserialize, Serialize};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::routes::{self, EntryNode};
-use crate::clients::kubernetes::{Backends, Kubernetes};
-use crate::config::{PortMapping, PortTarget};
-use crate::event::chain;
-use crate::infra::lab::LabPaths;
-use crate::infra::lab::services::{Program, Ready, Service, Services, read_config, relay};
+use crate::lab::LabPaths;
+use crate::lab::services::{Program, Ready, Service, Services, read_config, relay};
 
 /// This service's name as an argument of `regent lab-service`.
-pub(crate) const KIND: &str = "port";
+pub const KIND: &str = "port";
 
 /// The pause between two lookups of a Service. It bounds how long a recreated Service is unreachable.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ pub(super) fn service(services: &Services, paths: &LabPaths, mapping: &PortMappi
 }
 
 /// Runs the service that the file describes. Returns only if it cannot start.
-pub(crate) fn run(config: &Utf8Path) -> io::Result<()> {
+pub fn run(config: &Utf8Path) -> io::Result<()> {
     let port = Port {
         config: read_config(config)?,
         client: RefCell::default(),

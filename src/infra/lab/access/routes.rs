@@ -8,14 +8,14 @@ use std::net::Ipv4Addr;
 use std::process::Stdio;
 
 use camino::Utf8PathBuf;
+use regent_model::file::write_json;
+use regent_model::plan::Plan;
 use serde::{Deserialize, Serialize};
 
 use super::AccessError;
-use crate::file::write_json;
-use crate::infra::lab::instance::private_directory;
-use crate::infra::lab::services::Services;
-use crate::infra::lab::{Lab, LabError};
-use crate::plan::Plan;
+use crate::lab::instance::private_directory;
+use crate::lab::services::Services;
+use crate::lab::{Lab, LabError};
 
 /// The number of a node's routing table and rule, less the last byte of its address.
 const FIRST_TABLE: u32 = 1000;

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::ops::{Range, RangeInclusive};
 
+use regent_model::file::{read_json, write_json};
+use regent_model::plan::Plan;
+use regent_model::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 
 use super::kubeconfig_file::KubeconfigFile;
 use super::{AccessError, api_address, try_listen};
-use crate::file::{read_json, write_json};
-use crate::infra::lab::{LabError, LabPaths};
-use crate::plan::Plan;
-use crate::sha256::Sha256;
+use crate::lab::{LabError, LabPaths};
 
 /// The ports to choose from: below Kubernetes' node ports and Linux's default ephemeral ports.
 const PORTS: Range<u16> = 20000..30000;
@@ -85,7 +85,7 @@ fn ports_of_other_labs(paths: &LabPaths) -> BTreeSet<u16> {
 
 fn ephemeral_ports() -> RangeInclusive<u16> {
     let read = || fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
-    let text = crate::infra::host::network::outside(read).unwrap_or_default();
+    let text = crate::host::network::outside(read).unwrap_or_default();
     let mut limits = text.split_whitespace().filter_map(|it| it.parse().ok());
     limits.next().unwrap_or(32768)..=limits.next().unwrap_or(60999)
 }

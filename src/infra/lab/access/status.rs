@@ -4,12 +4,12 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use camino::Utf8PathBuf;
+use regent_model::plan::Plan;
 use serde::Serialize;
 
 use super::state::State;
 use super::{api_address, context, service_name};
-use crate::infra::lab::Lab;
-use crate::plan::Plan;
+use crate::lab::Lab;
 
 /// The ways from the host into a lab.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -56,7 +56,8 @@ impl AccessStatus {
     }
 
     /// Observes the relays of a lab that runs this plan.
-    pub(crate) fn of(lab: &Lab, plan: &Plan) -> Self {
+    #[doc(hidden)]
+    pub fn of(lab: &Lab, plan: &Plan) -> Self {
         let services = lab.services();
         let listens = |address| {
             services

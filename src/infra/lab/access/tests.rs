@@ -1,8 +1,9 @@
+use regent_model::config::{PortMapping, PortTarget};
+use regent_model::fixture::planned;
+
 use super::*;
-use crate::config::{PortMapping, PortTarget};
-use crate::infra::lab::instance::private_directory;
-use crate::infra::lab::tests::scratch;
-use crate::plan::derive::tests::planned;
+use crate::lab::fixture::scratch;
+use crate::lab::instance::private_directory;
 
 #[test]
 fn a_port_in_use_is_refused_before_a_lab_exists() {

@@ -5,17 +5,17 @@ use std::{fs, io};
 use camino::Utf8PathBuf;
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
+use regent_model::event::Events;
+use regent_model::file;
+use regent_model::plan::Plan;
 use serde::{Deserialize, Serialize};
 
-use crate::event::Events;
-use crate::file;
-use crate::infra::lab::instance::private_directory;
-use crate::infra::lab::{LabError, LabPaths};
-use crate::plan::Plan;
+use crate::lab::instance::private_directory;
+use crate::lab::{LabError, LabPaths};
 
 /// The host's proxy settings. An empty string is an unset variable. It has no `Debug`, because it holds secrets.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HostProxy {
+pub struct HostProxy {
     pub(super) http: String,
     pub(super) https: String,
     pub(super) no: String,
@@ -24,7 +24,7 @@ pub(crate) struct HostProxy {
 impl HostProxy {
     /// Records this process's proxy variables for the lab's proxy, or forgets them if the lab has no egress. Later
     /// commands use the record, so their environment does not matter.
-    pub(crate) fn record(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<(), LabError> {
+    pub fn record(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<(), LabError> {
         let proxy = match plan.network.egress {
             true => Self::read(|name| std::env::var(name).ok(), events),
             false => Self::default(),

@@ -18,18 +18,18 @@ use hyper::upgrade::{self, OnUpgrade};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
+use regent_model::plan::Plan;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::HostProxy;
-use crate::infra::lab::services::relay::{first_to_answer, run_in};
-use crate::infra::lab::services::{Program, Ready, Service, Services, read_config};
-use crate::plan::Plan;
+use crate::lab::services::relay::{first_to_answer, run_in};
+use crate::lab::services::{Program, Ready, Service, Services, read_config};
 
 /// The proxy's name as an argument of `regent lab-service`.
-pub(crate) const KIND: &str = "proxy";
+pub const KIND: &str = "proxy";
 
 const PORT: u16 = 3128;
 
@@ -86,7 +86,7 @@ pub(super) fn service(name: &str, plan: &Plan, services: &Services, host: HostPr
 }
 
 /// Runs the proxy that the file describes. Returns only if it cannot start.
-pub(crate) fn run(config: &Utf8Path) -> io::Result<()> {
+pub fn run(config: &Utf8Path) -> io::Result<()> {
     let config: Config = read_config(config)?;
     let namespaces = [Some(config.network.as_path()), None];
     run_in(config.listen, namespaces, async |listener| {

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::{is_holder, marked};
-use crate::infra::host::cgroup;
-use crate::infra::host::process::ProcessId;
-use crate::infra::lab::{LabError, LabPaths};
+use crate::host::cgroup;
+use crate::host::process::ProcessId;
+use crate::lab::{LabError, LabPaths};
 
 /// The kernel kills whatever runs in the lab and waits for it. Measured with six nodes: under 1 s.
 const END: Duration = Duration::from_secs(15);
@@ -14,10 +14,7 @@ const END: Duration = Duration::from_secs(15);
 ///
 /// A holder that was killed earlier has lost its mark, while its namespace may still have processes. It is found as
 /// `recorded`, and waited for.
-pub(in crate::infra::lab) fn end(
-    paths: &LabPaths,
-    recorded: Option<ProcessId>,
-) -> Result<(), LabError> {
+pub(in crate::lab) fn end(paths: &LabPaths, recorded: Option<ProcessId>) -> Result<(), LabError> {
     end_within(paths, recorded, END)
 }
 
@@ -66,9 +63,10 @@ fn is_dying(process: &ProcessId) -> bool {
 mod tests {
     use std::process::{Command, Stdio};
 
+    use regent_testing::skipped;
+
     use super::*;
-    use crate::infra::lab::holder::{START, first_line};
-    use crate::skipped;
+    use crate::lab::holder::{START, first_line};
 
     fn until(what: &str, holds: impl Fn() -> bool) {
         let begun = Instant::now();

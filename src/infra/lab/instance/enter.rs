@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::{Arc, Mutex};
 
+use regent_model::config::{Connect, Driver, MachineAddress};
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, Plan};
+
 use super::recorded::lock_record;
 use super::{Lab, lock_or_borrow, private_directory, unlock};
-use crate::config::{Connect, Driver, MachineAddress};
-use crate::event::Events;
-use crate::infra::lab::holder::{self, Holder};
-use crate::infra::lab::host::Host;
-use crate::infra::lab::lock::Lock;
-use crate::infra::lab::own::{record_location, refuse_copy, refuse_foreign};
-use crate::infra::lab::place::log_in;
-use crate::infra::lab::record::{Connection, Record};
-use crate::infra::lab::remote::{self, Route};
-use crate::infra::lab::{LabError, LabPaths, Secrets};
-use crate::infra::provider;
-use crate::name::NodeName;
-use crate::plan::{NodeKind, Plan};
+use crate::lab::holder::{self, Holder};
+use crate::lab::host::Host;
+use crate::lab::lock::Lock;
+use crate::lab::own::{record_location, refuse_copy, refuse_foreign};
+use crate::lab::place::log_in;
+use crate::lab::record::{Connection, Record};
+use crate::lab::remote::{self, Route};
+use crate::lab::{LabError, LabPaths, Secrets};
+use crate::provider;
 
 impl Lab {
     /// Creates the lab (directory, secrets, namespaces, daemons) and holds its lock until it is dropped. Idempotent;
@@ -231,7 +232,7 @@ pub(super) fn check_keys(
 /// Refuses a lab that may have nodes but has lost its record or its secrets: recreating either would lock regent out of
 /// them. They are written in the order record, secrets, image. A directory with none of these is refused if it holds a
 /// user's files.
-pub(in crate::infra::lab) fn check_complete(
+pub(in crate::lab) fn check_complete(
     paths: &LabPaths,
     record: Option<&Record>,
     secrets: Option<&Secrets>,

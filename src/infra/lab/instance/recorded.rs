@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::{MutexGuard, PoisonError};
 
+use regent_clients::kubernetes::LabelsAndTaints;
+use regent_model::config::KubernetesVersion;
+use regent_model::name::NodeName;
+use regent_model::plan::Plan;
+use regent_store::image::NodeImage;
+
 use super::Lab;
 use super::enter::{hosts, machines};
-use crate::clients::kubernetes::LabelsAndTaints;
-use crate::config::KubernetesVersion;
-use crate::infra::lab::record::Record;
-use crate::infra::lab::{ActiveFault, LabError, LabPaths, LockFile, remote};
-use crate::name::NodeName;
-use crate::plan::Plan;
-use crate::store::image::NodeImage;
+use crate::lab::record::Record;
+use crate::lab::{ActiveFault, LabError, LabPaths, LockFile, remote};
 
 impl Lab {
     /// The lab's record as this process last saw it.
@@ -22,7 +23,8 @@ impl Lab {
 
     /// Reads from the record without copying it. It holds up to three plans, so work for one node should use this.
     /// `read` must not use the lab's record in another way.
-    pub(crate) fn with_record<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
+    #[doc(hidden)]
+    pub fn with_record<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
         read(&self.recorded())
     }
 
@@ -39,7 +41,8 @@ impl Lab {
     }
 
     /// Records that the node image has gained parts.
-    pub(crate) fn record_image(&self, image: NodeImage) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_image(&self, image: NodeImage) -> Result<(), LabError> {
         self.change(|record| record.image = Some(image))
     }
 
@@ -187,7 +190,8 @@ impl Lab {
     }
 
     /// Records the settings for the next Node of a name, replacing any earlier entry.
-    pub(crate) fn replace_settings(
+    #[doc(hidden)]
+    pub fn replace_settings(
         &self,
         node: &NodeName,
         settings: LabelsAndTaints,
@@ -196,7 +200,8 @@ impl Lab {
     }
 
     /// Changes the settings that wait for several Nodes, in one write.
-    pub(crate) fn change_settings(
+    #[doc(hidden)]
+    pub fn change_settings(
         &self,
         change: impl FnOnce(&mut BTreeMap<NodeName, LabelsAndTaints>),
     ) -> Result<(), LabError> {
@@ -217,10 +222,7 @@ impl Lab {
 
     /// Changes the record in memory and on disk. It starts from the file, because a [lent](Self::lend) lab has two
     /// writers: one may record faults, the other plans.
-    pub(in crate::infra::lab) fn change(
-        &self,
-        change: impl FnOnce(&mut Record),
-    ) -> Result<(), LabError> {
+    pub(in crate::lab) fn change(&self, change: impl FnOnce(&mut Record)) -> Result<(), LabError> {
         let paths = &self.place.paths;
         if self.lock.is_none() {
             let root = paths.root().to_owned();

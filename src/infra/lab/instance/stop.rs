@@ -7,18 +7,20 @@ use std::fs;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use regent_model::event::Events;
+use regent_model::file::write_whole;
+use regent_model::plan::Plan;
+
 use super::{Lab, lock_or_borrow};
-use crate::event::Events;
-use crate::file::write_whole;
-use crate::infra::lab::host::Host;
-use crate::infra::lab::own::refuse_copy;
-use crate::infra::lab::{LabError, LabPaths, Record, down, holder, snapshot};
-use crate::plan::Plan;
+use crate::lab::host::Host;
+use crate::lab::own::refuse_copy;
+use crate::lab::{LabError, LabPaths, Record, down, holder, snapshot};
 
 impl Lab {
     /// Lets `shut_down` power off the nodes, then ends the lab's processes and restores the host's settings. Returns
     /// whether anything ran. Idempotent.
-    pub(crate) fn stop<E: From<LabError>>(
+    #[doc(hidden)]
+    pub fn stop<E: From<LabError>>(
         paths: &LabPaths,
         events: &Events,
         shut_down: impl FnOnce(Arc<Self>) -> Result<bool, E>,
@@ -52,7 +54,8 @@ impl Lab {
     }
 
     /// Like [`enter`](Self::enter), with the plan that `choose` takes from the record while the lab is locked.
-    pub(crate) fn enter_again<E: From<LabError>>(
+    #[doc(hidden)]
+    pub fn enter_again<E: From<LabError>>(
         paths: &LabPaths,
         events: &Events,
         choose: impl FnOnce(Option<Record>) -> Result<Plan, E>,
@@ -63,7 +66,8 @@ impl Lab {
     }
 
     /// Whether `stop` has begun since the lab was last entered.
-    pub(crate) fn is_marked_stopped(paths: &LabPaths) -> bool {
+    #[doc(hidden)]
+    pub fn is_marked_stopped(paths: &LabPaths) -> bool {
         paths.stopped().exists()
     }
 }
@@ -81,7 +85,8 @@ pub(super) fn unmark(paths: &LabPaths) -> Result<(), LabError> {
 
 /// Whether a lab's nodes run, as far as this host can tell without contacting anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Presence {
+#[doc(hidden)]
+pub enum Presence {
     Running,
     /// `stop` is running, or was interrupted.
     Stopping,
@@ -92,7 +97,8 @@ pub(crate) enum Presence {
 }
 
 impl Presence {
-    pub(crate) fn of(paths: &LabPaths, record: &Record) -> Self {
+    #[doc(hidden)]
+    pub fn of(paths: &LabPaths, record: &Record) -> Self {
         let connection = &record.connection;
         let is_marked = Lab::is_marked_stopped(paths);
         let is_up = match connection.uri {
@@ -110,7 +116,7 @@ impl Presence {
 }
 
 /// Returns the labs of a state directory, and the running labs of others, sorted by name.
-pub(crate) fn all(state: &camino::Utf8Path) -> Result<Vec<LabPaths>, LabError> {
+pub fn all(state: &camino::Utf8Path) -> Result<Vec<LabPaths>, LabError> {
     let directory = state.join("labs");
     let entries = match directory.read_dir_utf8() {
         Err(error) if error.kind() == ErrorKind::NotFound => None,

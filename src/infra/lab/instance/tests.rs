@@ -1,11 +1,12 @@
 use std::collections::BTreeMap;
 
+use regent_model::config::MachineAddress;
+use regent_model::fixture::planned;
+use regent_store::image::NodeImage;
+
 use super::*;
-use crate::config::MachineAddress;
-use crate::infra::lab::tests::{kept, recorded, scratch};
-use crate::infra::lab::{ActiveFault, LockFile};
-use crate::plan::derive::tests::planned;
-use crate::store::image::NodeImage;
+use crate::lab::fixture::{kept, recorded, scratch};
+use crate::lab::{ActiveFault, LockFile};
 
 /// A child of the lock's holder is refused like any other process, unless the lab is lent.
 #[test]

@@ -1,11 +1,12 @@
 //! Updates the SSH connection settings of servers. That is not a change to the cluster, so every recorded plan gets the
 //! new settings at once, and a rollback keeps them.
 
+use regent_model::config::MachineAddress;
+use regent_model::plan::Plan;
+
 use super::recorded::lock_record;
 use super::{Host, Lab, lock_or_borrow, refuse_copy};
-use crate::config::MachineAddress;
-use crate::infra::lab::{LabError, LabPaths, Record};
-use crate::plan::Plan;
+use crate::lab::{LabError, LabPaths, Record};
 
 impl Record {
     /// The servers whose SSH connection settings differ in `plan`, each as `[recorded, planned]`.
@@ -68,9 +69,10 @@ impl Lab {
     }
 
     /// Records the conversion that `up` begins, or that none is left.
-    pub(crate) fn converts(
+    #[doc(hidden)]
+    pub fn converts(
         paths: &LabPaths,
-        conversion: Option<crate::infra::lab::Conversion>,
+        conversion: Option<crate::lab::Conversion>,
     ) -> Result<(), LabError> {
         if Record::read(paths)?.is_none_or(|record| record.converting == conversion) {
             return Ok(());
@@ -89,9 +91,10 @@ impl Lab {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::super::enter::machines;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
+    use crate::lab::fixture::recorded;
 
     /// `regent rollback` must not return to an SSH port that is now closed.
     #[test]

@@ -1,10 +1,11 @@
 //! Tests of `lab.json`.
 
+use regent_model::config::ClusterSpec;
+use regent_model::file::ReadError;
+use regent_model::plan::derive;
+
 use super::*;
-use crate::config::ClusterSpec;
-use crate::file::ReadError;
-use crate::infra::lab::tests::scratch;
-use crate::plan::derive;
+use crate::lab::fixture::scratch;
 
 fn record(paths: &LabPaths) -> Record {
     let connection = Connection {

@@ -9,14 +9,15 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use regent_model::config::MachineAddress;
+
 use super::RemoteError;
 use super::login::Login;
 use super::loopback::LoopbackRelay;
 use super::relay::Relay;
 use super::shell::Session;
 use super::tunnel::Tunnel;
-use crate::config::MachineAddress;
-use crate::infra::host::user::User;
+use crate::host::user::User;
 
 /// Finds the jump host through which `ssh` reaches these servers, if any. They share a network, so a jump host for one
 /// reaches all.

@@ -7,12 +7,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Destination, MachineAddress, RemoteUri};
 
 use super::RemoteError;
-use crate::config::{Destination, MachineAddress, RemoteUri};
-use crate::infra::host::network;
-use crate::infra::node::script::{Frame, WRONG_SERVER, for_login_shell, reason};
-use crate::infra::node::{CLEAN_ENV, Transport, quoted};
+use crate::host::network;
+use crate::node::script::{Frame, WRONG_SERVER, for_login_shell, reason};
+use crate::node::{CLEAN_ENV, Transport, quoted};
 
 /// The options that override the user's configuration. `ssh` asks no questions, shares no connection of the user's, notices a silent host
 /// after 15 s, and sets up nothing that is meant for the user's own sessions. The configuration decides all else, including host keys.

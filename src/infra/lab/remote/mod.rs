@@ -21,13 +21,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use camino::Utf8Path;
-
-use crate::config::RemoteUri;
-use crate::event::Events;
-use crate::plan::{NodeRole, Plan};
 pub use error::RemoteError;
 pub(crate) use jump::{JumpHost, heard, jump_host};
 pub(crate) use login::Login;
+use regent_model::config::RemoteUri;
+use regent_model::event::Events;
+use regent_model::plan::{NodeRole, Plan};
 use relay::Relay;
 pub(crate) use shell::{Session, Shell};
 pub(crate) use ssh::{Ssh, SshOptions};
@@ -175,9 +174,10 @@ pub(super) fn descriptor(file: &File) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::{ClusterSpec, Driver};
+    use regent_model::plan::derive::{self, ReferencedFiles};
+
     use super::*;
-    use crate::config::{ClusterSpec, Driver};
-    use crate::plan::derive::{self, ReferencedFiles};
 
     #[test]
     fn a_node_is_reached_where_it_listens() {

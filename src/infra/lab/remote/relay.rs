@@ -16,9 +16,9 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 use super::RemoteError;
-use crate::infra::host::network;
-use crate::infra::host::process::ProcessId;
-use crate::infra::lab::holder::first_line;
+use crate::host::network;
+use crate::host::process::ProcessId;
+use crate::lab::holder::first_line;
 
 /// Sets up the namespace, and holds it until standard input closes.
 const SCRIPT: &str = include_str!("../../scripts/relay-namespace.sh");
@@ -188,8 +188,9 @@ async fn both_ways(near: &mut TcpStream, far: &mut UnixStream) -> io::Result<()>
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::skipped;
+
     use super::*;
-    use crate::skipped;
     use std::io::{Read as _, Write as _};
     use std::net::{Shutdown, TcpStream};
     use std::os::unix::net::UnixListener;

@@ -11,11 +11,11 @@ use rustix::io::Errno;
 
 use super::RemoteError;
 use super::login::{Login, as_root};
-use crate::infra::host::network;
-use crate::infra::host::process::ProcessId;
-use crate::infra::node::Output;
-use crate::infra::node::log::CommandLog;
-use crate::infra::node::script::{Capture, Frame};
+use crate::host::network;
+use crate::host::process::ProcessId;
+use crate::node::Output;
+use crate::node::log::CommandLog;
+use crate::node::script::{Capture, Frame};
 
 /// The output limit of a script. Consoles and lists have a few kilobytes; a compromised host must not fill this host's
 /// memory.
@@ -304,7 +304,7 @@ fn finish(log: CommandLog, result: Result<&Output, &RemoteError>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::infra::node::log::tests::logged;
+    use crate::node::log::tests::logged;
 
     #[tokio::test]
     async fn scripts_are_logged_without_their_text_or_output() {

@@ -10,8 +10,8 @@ use camino::Utf8PathBuf;
 use super::RemoteError;
 use super::login::Login;
 use super::shell::{Session, Shell};
-use crate::infra::host::network;
-use crate::infra::host::process::ProcessId;
+use crate::host::network;
+use crate::host::process::ProcessId;
 
 /// A script takes milliseconds, or waits some seconds for a process to die. SSH notices a silent host sooner than this.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(25);
@@ -222,9 +222,9 @@ impl Worker {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::RemoteUri;
+
     use super::*;
-    use crate::config::RemoteUri;
-    use crate::program;
     use camino::Utf8Path;
     use std::fs;
 
@@ -237,7 +237,7 @@ mod tests {
         let forward = format!(
             r#"case "$*" in *"-O forward"*) echo "$@" >{directory}/forwards; exit ;; esac"#
         );
-        program::make(&[(&program, format!("#!/bin/sh\n{forward}\n{script}\n"))]);
+        regent_testing::write_scripts(&[(&program, format!("#!/bin/sh\n{forward}\n{script}\n"))]);
         let uri = format!("qemu+ssh://root@host:2222/system?command={program}&keyfile=/key");
         SshOptions {
             login: Login::from(&uri.parse::<RemoteUri>().unwrap()),

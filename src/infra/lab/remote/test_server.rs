@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::program;
+use regent_testing::skipped;
 
-use crate::infra::node::KeyPair;
-use crate::{program, skipped};
+use crate::node::KeyPair;
 
 /// A server with the accounts `root`, `admin` (has `sudo`) and `guest` (has not). They share a shell and a home directory.
 pub(crate) struct TestServer {

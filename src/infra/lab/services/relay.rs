@@ -15,10 +15,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::{Program, READY, Ready, Service, log, read_config};
-use crate::infra::host::network;
+use crate::host::network;
 
 /// The relay's name as an argument of `regent lab-service`.
-pub(crate) const KIND: &str = "relay";
+pub const KIND: &str = "relay";
 
 /// The time that one connection attempt gets before the next one starts next to it.
 const STAGGER: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ impl Relay {
 }
 
 /// Runs the relay that the file describes. Returns only if it cannot start.
-pub(crate) fn run(config: &Utf8Path) -> io::Result<()> {
+pub fn run(config: &Utf8Path) -> io::Result<()> {
     let relay: Relay = read_config(config)?;
     let namespaces = [&relay.listen_in, &relay.connect_in].map(Option::as_deref);
     let connect = || first_to_answer(relay.targets.iter().copied().map(TcpStream::connect));

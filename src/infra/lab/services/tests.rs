@@ -1,8 +1,9 @@
 use std::process::Child;
 
+use regent_testing::skipped;
+
 use super::*;
-use crate::infra::lab::holder::{START, first_line};
-use crate::skipped;
+use crate::lab::holder::{START, first_line};
 
 /// A stand-in for a holder: PID 1 of new PID and network namespaces.
 struct Bench {

@@ -2,13 +2,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
+use regent_model::fixture::planned;
+use regent_store::image::NodeImage;
+use regent_testing::skipped;
+
 use super::*;
-use crate::infra::lab::holder::{START, first_line};
-use crate::infra::lab::lock::Lock;
-use crate::infra::lab::tests::{begun, recorded, scratch};
-use crate::plan::derive::tests::planned;
-use crate::skipped;
-use crate::store::image::NodeImage;
+use crate::lab::fixture::{begun, recorded, scratch};
+use crate::lab::holder::{START, first_line};
+use crate::lab::lock::Lock;
 
 /// Files that a node writes are copied. The store's files and the saved memory are shared.
 #[test]
@@ -115,7 +116,7 @@ fn a_snapshot_goes_from_a_full_disk() {
 fn a_snapshot_keeps_the_rollback_plan() {
     let (_scratch, lab) = scratch();
     let (before, target) = (planned(|_| {}), planned(|spec| spec.workers.count = 3));
-    crate::infra::lab::tests::kept(&lab, &before);
+    crate::lab::fixture::kept(&lab, &before);
     let hold = || Lab::hold(&lab).unwrap().unwrap();
     hold().brought_to(&before).unwrap();
     begun(&lab, &target);
@@ -155,7 +156,7 @@ fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
 fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
     let scratch = tempfile::tempdir().unwrap();
     let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
-    crate::infra::lab::tests::kept(&lab, &planned(|_| {}));
+    crate::lab::fixture::kept(&lab, &planned(|_| {}));
     let refused = Snapshot::put_back(&lab, &name, &Events::none());
     let elsewhere = matches!(refused, Err(LabError::SnapshotElsewhere(_)));
     assert!(elsewhere, "{refused:?}");

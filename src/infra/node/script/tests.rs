@@ -3,10 +3,11 @@ use std::process::Command;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use regent_model::program;
+use regent_testing::skipped;
 
 use super::*;
-use crate::infra::node::quoted;
-use crate::{program, skipped};
+use crate::node::quoted;
 
 fn stdout_of(received: &str) -> (Option<u32>, String) {
     let marker = "mark".to_owned();

@@ -3,15 +3,15 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use regent_model::name::{LabId, NodeName};
+use regent_model::plan::render::libvirt as render;
 use virt::connect::Connect;
 use virt::domain::{Domain, DomainState as State};
 use virt::error::{Error, ErrorNumber};
 
 use super::closing::Connection;
 use super::{DomainState, ProviderError, events, throttle};
-use crate::infra::lab::{LabLocation, RemoteHost};
-use crate::name::{LabId, NodeName};
-use crate::plan::render::libvirt as render;
+use crate::lab::{LabLocation, RemoteHost};
 
 /// A connection. libvirt's are safe to use from several threads at once.
 #[derive(Debug)]

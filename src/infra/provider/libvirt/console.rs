@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 use camino::Utf8Path;
-
-use crate::event::plain;
+use regent_model::event::plain;
 
 /// The number of lines to show.
 const LINES: usize = 25;

@@ -4,17 +4,17 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config;
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
 use tokio::sync::broadcast;
 
 use super::connection::Libvirt;
 use super::driver::{self, Driver, Guest, Plug};
 use super::{DomainChange, DomainState, Fault, NodeMedia, ProviderError, SLOW_DISK, Strength};
-use crate::config;
-use crate::event::Events;
-use crate::infra::host::{cgroup, cpu_weight};
-use crate::infra::lab::LabLocation;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::host::{cgroup, cpu_weight};
+use crate::lab::LabLocation;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
+use regent_model::config;
+use regent_model::file;
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::{NodePlan, Plan};
 
 use super::connection::Libvirt;
 use super::{Fault, NodeMedia, ProviderError, Strength, host, lxc, qemu, remote};
-use crate::config;
-use crate::file;
-use crate::infra::host::process::ProcessId;
-use crate::infra::lab::LabLocation;
-use crate::name::{ClusterName, NodeName};
-use crate::plan::{NodePlan, Plan};
+use crate::host::process::ProcessId;
+use crate::lab::LabLocation;
 
 /// After a SIGKILL the kernel ends a node's processes in a few ms; more only if a disk hangs.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);

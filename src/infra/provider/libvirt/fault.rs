@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use regent_model::name::NodeName;
+use regent_model::node_time;
+
 use super::{DomainState, Fault, Hypervisor, ProviderError};
-use crate::name::NodeName;
-use crate::node_time;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

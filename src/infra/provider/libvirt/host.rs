@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::{self, ReadError};
+use regent_model::name::NodeName;
 
 use super::{Boot, NodeMedia, ProviderError};
-use crate::file::{self, ReadError};
-use crate::name::NodeName;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -120,7 +120,7 @@ pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::infra::node::KeyPair;
+    use crate::node::KeyPair;
 
     /// An overlay works only over the image that it was created for. A new image needs a recreated node.
     #[test]

@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 use camino::Utf8PathBuf;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use regent_model::event::Events;
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::render::libvirt::{self as render, Accelerator};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use tokio::sync::broadcast;
 
 use super::connection::Libvirt;
@@ -15,11 +19,7 @@ use super::{
     console,
 };
 use super::{driver, host};
-use crate::event::Events;
-use crate::infra::lab::Lab;
-use crate::name::{ClusterName, NodeName};
-use crate::plan::render::libvirt::{self as render, Accelerator};
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::lab::Lab;
 
 /// A connection to the lab's libvirt, with its driver. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 const CHANGES: usize = 256;
 
 /// Connects to the libvirt that runs a lab's nodes.
-pub(in crate::infra::provider) async fn connect(
+pub(in crate::provider) async fn connect(
     lab: &Lab,
     plan: &Plan,
     events: &Events,

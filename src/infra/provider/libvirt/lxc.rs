@@ -10,19 +10,19 @@ use std::process::Command;
 use std::time::Instant;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::name::NodeName;
+use regent_model::plan::render::libvirt::{self as render, DATA_DIRECTORIES};
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::{DATABASES, link_tree};
 
 use super::driver::{self, Driver, Guest, Plug};
 use super::host::{boots, create_once, first_boot, make_directory, remove_if_exists, run};
 use super::{Boot, Fault, NodeMedia, ProviderError, Strength, identity};
-use crate::infra::host::cgroup;
-use crate::infra::host::links::Links;
-use crate::infra::host::process::{self, ProcessId};
-use crate::infra::lab::LabLocation;
-use crate::infra::node::NodeFile;
-use crate::name::NodeName;
-use crate::plan::render::libvirt::{self as render, DATA_DIRECTORIES};
-use crate::plan::{NodePlan, Plan};
-use crate::store::image::{DATABASES, link_tree};
+use crate::host::cgroup;
+use crate::host::links::Links;
+use crate::host::process::{self, ProcessId};
+use crate::lab::LabLocation;
+use crate::node::NodeFile;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -340,11 +340,12 @@ fn copy_images(node: &NodeName, from: &Utf8Path, to: &Utf8Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::file::write_json;
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::file::write_json;
-    use crate::infra::lab::Lab;
-    use crate::infra::lab::tests::{kept, scratch};
-    use crate::plan::derive::tests::planned;
+    use crate::lab::Lab;
+    use crate::lab::fixture::{kept, scratch};
 
     /// After a host reboot, a start must not give libvirt an empty root directory.
     #[test]

@@ -5,13 +5,13 @@
 
 use std::fs::File;
 
+use regent_model::config::Driver;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
 use virt::domain::Domain;
 
 use super::domains::Inner;
 use super::{DomainState, ProviderError};
-use crate::config::Driver;
-use crate::event::chain;
-use crate::name::NodeName;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

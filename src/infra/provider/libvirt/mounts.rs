@@ -11,6 +11,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::plan::{Mount, NodePlan};
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags, fstat, fstatvfs, mkdirat, open, openat};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -22,8 +23,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 
 use super::ProviderError;
 use super::domains::Inner;
-use crate::infra::host::process::ProcessId;
-use crate::plan::{Mount, NodePlan};
+use crate::host::process::ProcessId;
 
 const DIRECTORY: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 

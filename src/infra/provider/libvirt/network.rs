@@ -1,12 +1,12 @@
 //! Creates and removes the lab's libvirt network.
 
+use regent_model::name::LabId;
+use regent_model::plan::render::libvirt as render;
 use virt::error::ErrorNumber;
 use virt::network::Network;
 
 use super::ProviderError;
 use super::connection::{Libvirt, absent, refused};
-use crate::name::LabId;
-use crate::plan::render::libvirt as render;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

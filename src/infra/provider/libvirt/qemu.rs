@@ -7,18 +7,18 @@ use std::fs;
 use std::sync::OnceLock;
 
 use camino::Utf8Path;
+use regent_model::file::write_whole;
+use regent_model::name::{LabId, NodeName};
+use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles};
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::MachineImage;
 
 use super::driver::{self, Driver, Guest, Plug};
 use super::host::{create_once, first_boot, make_directory, remove_if_exists, run};
 use super::{Boot, Fault, NodeMedia, ProviderError, Strength, console, identity};
-use crate::file::write_whole;
-use crate::infra::host::process::{self, ProcessId};
-use crate::infra::host_checks;
-use crate::infra::lab::LabLocation;
-use crate::name::{LabId, NodeName};
-use crate::plan::render::libvirt::{self as render, Accelerator, MachineFiles};
-use crate::plan::{NodePlan, Plan};
-use crate::store::image::MachineImage;
+use crate::host::process::{self, ProcessId};
+use crate::host_checks;
+use crate::lab::LabLocation;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

@@ -5,21 +5,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
+use regent_model::config::RemoteUri;
+use regent_model::event::Events;
+use regent_model::name::{ClusterName, LabId, NodeName};
+use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles, volume};
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::MachineImage;
 
 use super::connection::Libvirt;
 use super::driver::{Driver, Guest, Plug};
 use super::storage::Pool;
 use super::{DomainState, Fault, NodeMedia, ProviderError, Strength, console, identity, qemu};
-use crate::config::RemoteUri;
-use crate::event::Events;
-use crate::infra::host::process::{ProcessId, started};
-use crate::infra::host_checks;
-use crate::infra::lab::{LabLocation, RemoteError, RemoteHost};
-use crate::infra::node::script_file;
-use crate::name::{ClusterName, LabId, NodeName};
-use crate::plan::render::libvirt::{self as render, Accelerator, MachineFiles, volume};
-use crate::plan::{NodePlan, Plan};
-use crate::store::image::MachineImage;
+use crate::host::process::{ProcessId, started};
+use crate::host_checks;
+use crate::lab::{LabLocation, RemoteError, RemoteHost};
+use crate::node::script_file;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

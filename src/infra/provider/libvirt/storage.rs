@@ -5,6 +5,10 @@ use std::fs::File;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::Event;
+use regent_model::name::ClusterName;
+use regent_model::plan::render::libvirt::volume;
+use regent_model::xml::XmlError;
 use virt::error::ErrorNumber;
 use virt::storage_pool::StoragePool;
 use virt::storage_vol::StorageVol;
@@ -12,11 +16,7 @@ use virt::storage_vol::StorageVol;
 use super::ProviderError;
 use super::connection::{Libvirt, absent, refused};
 use super::upload;
-use crate::event::Event;
-use crate::infra::lab::RemoteHost;
-use crate::name::ClusterName;
-use crate::plan::render::libvirt::volume;
-use crate::xml::XmlError;
+use crate::lab::RemoteHost;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

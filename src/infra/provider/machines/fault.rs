@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use regent_model::name::NodeName;
+
 use super::nodes::Inner;
 use super::{DomainState, Fault, Machine, ProviderError, Strength, outage};
-use crate::infra::provider::limit;
-use crate::name::NodeName;
+use crate::provider::limit;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 

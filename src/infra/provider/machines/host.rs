@@ -13,20 +13,21 @@ use std::process::ChildStdin;
 use camino::{Utf8Path, Utf8PathBuf};
 
 pub use self::installation::Installation;
-pub(crate) use self::installation::{HostSettings, inspection};
+pub use self::installation::{HostSettings, inspection};
+use regent_clients::kubernetes;
+use regent_model::certificate;
+use regent_model::config::layout::TOOLS_DIR;
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+use regent_store::{self as store, image::HostPart};
+
 use super::image_bundle::ImageBundle;
 use super::nodes::Inner;
 use super::pack::pack;
 use super::{DomainState, Machine, ProviderError};
-use crate::certificate;
-use crate::clients::kubernetes;
-use crate::config::layout::TOOLS_DIR;
-use crate::event::Events;
-use crate::infra::node::quoted;
-use crate::infra::os;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::store::{self, image::HostPart};
+use crate::node::quoted;
+use crate::os;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -45,7 +46,7 @@ pub(super) const SCRIPT: &str = concat!(
 );
 
 /// The command with which an administrator removes a host node without regent.
-pub(crate) const UNINSTALL: &str = "sh /var/lib/regent-node/host.sh uninstall";
+pub const UNINSTALL: &str = "sh /var/lib/regent-node/host.sh uninstall";
 
 /// The files that the script installs, by the names under which it expects them.
 const FILES: [(&str, &str); 7] = [

@@ -5,14 +5,14 @@ use std::io::{self, Seek as _, SeekFrom};
 use std::process::ChildStdin;
 
 use camino::Utf8Path;
+use regent_model::event::{Events, chain};
+use regent_model::file::ReadError;
+use regent_model::plan::NodePlan;
+use regent_model::sha256::Sha256;
+use regent_store as store;
 
 use super::offer::{ImageReceiver, Offer};
 use super::{Machine, ProviderError};
-use crate::event::{Events, chain};
-use crate::file::ReadError;
-use crate::plan::NodePlan;
-use crate::sha256::Sha256;
-use crate::store;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -166,9 +166,10 @@ mod tests {
     use std::net::TcpListener;
     use std::process::{Command, Stdio};
 
+    use regent_testing::skipped;
+
     use super::*;
-    use crate::infra::provider::machines::machine::SCRIPT;
-    use crate::skipped;
+    use crate::provider::machines::machine::SCRIPT;
 
     /// Whether a server that expects `packed` and gets `handed` installs the image. Asserts that no other file is left.
     fn is_fetched(home: &Utf8Path, packed: &[u8], handed: Vec<u8>) -> bool {

@@ -10,15 +10,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
+use regent_model::config::MachineAddress;
+use regent_model::name::LabId;
+use regent_model::plan::NodeKind;
+use regent_model::sha256::Sha256;
 
 use super::{DomainState, ProviderError, outage};
-use crate::config::MachineAddress;
-use crate::infra::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
-use crate::infra::node::{KeyPair, Transport, quoted};
-use crate::infra::os;
-use crate::name::LabId;
-use crate::plan::NodeKind;
-use crate::sha256::Sha256;
+use crate::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
+use crate::node::{KeyPair, Transport, quoted};
+use crate::os;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// An existing server.
 #[derive(Debug)]
-pub(in crate::infra::provider) struct Machine {
+pub(in crate::provider) struct Machine {
     login: Login,
     /// The kind of the server's node.
     pub(super) kind: NodeKind,
@@ -74,7 +74,7 @@ pub(super) struct NodeStatus {
 }
 
 impl Machine {
-    pub(in crate::infra::provider) fn new(
+    pub(in crate::provider) fn new(
         address: &MachineAddress,
         kind: NodeKind,
         owner: String,
@@ -237,12 +237,12 @@ fn first_error_lines(stderr: impl Read) -> String {
 pub(super) const NO_OWNER: &str = "nobody";
 
 /// The owner that a server records for a lab's node.
-pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {
+pub(super) fn owner(lab: &LabId, node: &regent_model::name::NodeName) -> String {
     format!("{}/{node}", lab.as_str())
 }
 
 /// The connection to the SSH server of a container node on a server.
-pub(crate) fn way_in(machine: &MachineAddress) -> Transport {
+pub fn way_in(machine: &MachineAddress) -> Transport {
     Login::from(machine).transport("exec sh /var/lib/regent-node/node/node.sh enter")
 }
 
@@ -251,7 +251,7 @@ const SERVE: &str = include_str!("serve.sh");
 
 /// The connection to a host node or an adopted one. Its preamble holds the host key and the client key that the SSH
 /// server is started with.
-pub(crate) fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
+pub fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
     let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
     // Other operators of this cluster have other keys, and get another directory.
     let whose = &Sha256::of(public.as_bytes()).to_string()[..16];

@@ -17,9 +17,9 @@ use super::{
 };
 
 pub use host::Installation;
-pub(crate) use host::{HostSettings, UNINSTALL, inspection};
+pub use host::{HostSettings, UNINSTALL, inspection};
 use machine::Machine;
-pub(crate) use machine::{way_in, way_to_host};
+pub use machine::{way_in, way_to_host};
 pub(super) use nodes::Machines;
-pub(crate) use outage::OUTAGE_DIR;
+pub use outage::OUTAGE_DIR;
 pub(super) use sweep::sweep;

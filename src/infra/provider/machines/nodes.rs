@@ -10,6 +10,12 @@ use camino::{Utf8Path, Utf8PathBuf};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ipnet::Ipv4Net;
+use regent_model::event::Events;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeKind, NodePlan};
+use regent_store as store;
+use regent_store::image::DATABASES;
 use serde_json::json;
 use tokio::sync::broadcast;
 
@@ -23,13 +29,7 @@ use super::{
     Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
     Strength, identity,
 };
-use crate::event::Events;
-use crate::fan_out::on_nodes;
-use crate::infra::lab::LabLocation;
-use crate::name::NodeName;
-use crate::plan::{NodeKind, NodePlan};
-use crate::store;
-use crate::store::image::DATABASES;
+use crate::lab::LabLocation;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -44,7 +44,7 @@ const UNIT: &str = include_str!("regent-node.service");
 
 /// The servers of a lab. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::infra::provider) struct Machines(Arc<Inner>);
+pub(in crate::provider) struct Machines(Arc<Inner>);
 
 #[derive(Debug)]
 pub(super) struct Inner {
@@ -64,7 +64,7 @@ pub(super) struct Inner {
 
 impl Machines {
     /// Creates the provider without connecting.
-    pub(in crate::infra::provider) fn new(
+    pub(in crate::provider) fn new(
         place: &LabLocation,
         pods: Option<Ipv4Net>,
         certificates: camino::Utf8PathBuf,

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::name::NodeName;
-use crate::sha256::Sha256;
+use regent_model::name::NodeName;
+use regent_model::sha256::Sha256;
 
 /// How long an offer waits for an expected server, which may be installing packages. A later one gets its own upload.
 const LATEST: Duration = Duration::from_secs(120);

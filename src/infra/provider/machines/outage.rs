@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
+use regent_model::name::NodeName;
+
 use super::nodes::Inner;
 use super::{DomainState, Fault, Machine, ProviderError, Strength};
-use crate::infra::node::quoted;
-use crate::infra::provider::limit;
-use crate::name::NodeName;
+use crate::node::quoted;
+use crate::provider::limit;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -15,7 +16,7 @@ const SCRIPT: &str = include_str!("outage.sh");
 const OPERATION: &str = "injecting a fault into its node";
 
 /// The directory that a server has during an outage.
-pub(crate) const OUTAGE_DIR: &str = "/run/regent-outage";
+pub const OUTAGE_DIR: &str = "/run/regent-outage";
 
 /// The line that [`print_if_killed`] prints.
 pub(super) const KILLED: &str = "killed";

@@ -6,7 +6,7 @@ use std::process::ChildStdin;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use crate::infra::node::NodeFile;
+use crate::node::NodeFile;
 
 /// Writes a node's settings (`told`) and files as a tar archive.
 pub(super) fn pack(

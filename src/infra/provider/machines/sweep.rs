@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::event::Events;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeKind;
+
 use super::host::SetAside;
 use super::machine::owner;
 use super::{Machine, ProviderError};
-use crate::event::Events;
-use crate::infra::lab::LabLocation;
-use crate::name::NodeName;
-use crate::plan::NodeKind;
+use crate::lab::LabLocation;
 
 /// Removes a lab's nodes from their servers. Adopted nodes stay.
 ///
 /// # Errors
 /// Names every server that may still have a node.
-pub(in crate::infra::provider) fn sweep(
+pub(in crate::provider) fn sweep(
     place: &LabLocation,
     events: &Events,
 ) -> Result<(), ProviderError> {

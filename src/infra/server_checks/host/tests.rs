@@ -1,8 +1,9 @@
+use regent_model::config::Install;
+use regent_model::fixture::planned;
+
 use super::*;
-use crate::config::Install;
-use crate::infra::server_checks::tests::{machine, seen, told};
-use crate::infra::server_checks::{Machine, obstacles};
-use crate::plan::derive::tests::planned;
+use crate::server_checks::tests::{machine, seen, told};
+use crate::server_checks::{Machine, obstacles};
 
 fn plan(kubernetes: &str, install: Install) -> Plan {
     let mut plan = planned(|spec| {
@@ -43,7 +44,7 @@ fn a_server_may_have_what_suits_the_cluster() {
 fn only_a_dual_stack_cluster_needs_ipv6_forwarding() {
     let (said, mut plan) = ("ipv6-forwarding=off", plan("1.34.3", Install::Host));
     assert_eq!(findings("1.34.3", said), "");
-    plan.network.pod_subnet_v6 = Some(crate::config::Ipv6Range {
+    plan.network.pod_subnet_v6 = Some(regent_model::config::Ipv6Range {
         range: "fd00:10:244::/56".parse().unwrap(),
         first: false,
     });

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 use jiff::Timestamp;
+use regent_infra::fault;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::SnapshotName;
+use regent_reconcile::{self as reconcile, UpOptions};
+use regent_verify::{self as verify, Matrix, Operation, Ruling, Scenario, Seen};
 
-use crate::event::chain;
-use crate::infra::fault;
-use crate::infra::site::Site;
-use crate::name::SnapshotName;
 use crate::ops::verify::{Refusal, Result, VerificationError, reach_planned_nodes, run, target};
 use crate::ops::{self, LockMode, Opened, Session};
-use crate::reconcile::{self, UpOptions};
-use crate::verify::{self, Matrix, Operation, Ruling, Scenario, Seen};
 
 /// The shorter load before a fault that follows another. The previous run has just shown that the cluster serves again.
 const BASELINE: Duration = Duration::from_secs(5);

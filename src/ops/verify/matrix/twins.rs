@@ -1,16 +1,17 @@
 //! The cells of a matrix that run on twins: other configurations, and changes that the cluster could not undo.
 
+use regent_model::config::{Machine, Overrides, Severity};
+use regent_model::event::chain;
+use regent_model::plan::Plan;
+use regent_model::plan::derive;
+use regent_verify::{Matrix, Seen};
+
 use super::check_node_names;
 use super::runner::Runner;
-use crate::config::{Machine, Overrides, Severity};
-use crate::event::chain;
 use crate::ops::Session;
 use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
 use crate::ops::twin::{self, Twin};
 use crate::ops::verify::{Refusal, Result};
-use crate::plan::Plan;
-use crate::plan::derive;
-use crate::verify::{Matrix, Seen};
 
 /// A twin's plan, and the indices of its cells.
 pub(super) type PlannedTwin = (Plan, Vec<usize>);

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use regent_clients::kubernetes::{Kubernetes, Rollout};
+use regent_infra::provider::Capabilities;
+use regent_model::node_time;
+use regent_model::plan::Plan;
+
 use super::closed;
-use crate::clients::kubernetes::{Kubernetes, Rollout};
-use crate::infra::provider::Capabilities;
-use crate::node_time;
-use crate::plan::Plan;
-use crate::reconcile::{Check, CheckKind, ObservedState};
+use crate::{Check, CheckKind, ObservedState};
 
 /// The most replicas that wait for nodes which have yet to join. The scheduler retries each of them whenever a Node
 /// changes, and writes a status and an event every time.
@@ -17,12 +18,12 @@ const MAX_PENDING: usize = 8;
 const POD_WAIT: Duration = Duration::from_secs(5);
 
 /// The wanted number of CoreDNS replicas: one per Kubernetes node.
-pub(in crate::reconcile) fn replicas(plan: &Plan) -> usize {
+pub(crate) fn replicas(plan: &Plan) -> usize {
     plan.nodes.iter().filter(|node| node.joins()).count()
 }
 
 /// Whether the cluster is so large that [`replicas_now`] may be less than [`replicas`].
-pub(in crate::reconcile) fn may_hold_replicas_back(plan: &Plan) -> bool {
+pub(crate) fn may_hold_replicas_back(plan: &Plan) -> bool {
     replicas(plan) > MAX_PENDING
 }
 
@@ -38,7 +39,7 @@ pub(super) fn replicas_now(planned: usize, registered: usize, current: i32) -> u
 
 /// If only CoreDNS and kube-proxy pods keep the cluster from being healthy, waits a while for CoreDNS's Deployment. That
 /// takes one request, whereas an observation runs a script on every node. Returns false if there was nothing to wait for.
-pub(in crate::reconcile) async fn await_dns_pods(
+pub(crate) async fn await_dns_pods(
     plan: &Plan,
     kubernetes: &Kubernetes,
     observed: &ObservedState,

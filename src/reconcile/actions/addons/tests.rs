@@ -1,7 +1,8 @@
+use regent_model::config::Taint;
+use regent_model::fixture::planned;
+
 use super::*;
-use crate::config::Taint;
-use crate::plan::derive::tests::planned;
-use crate::reconcile::operations::upgrade::tests::of;
+use crate::operations::upgrade::tests::of;
 
 /// The Corefile of kubeadm 1.37.
 const COREFILE: &str = "\

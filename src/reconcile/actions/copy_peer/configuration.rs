@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use regent_infra::node::NodeFile;
+use regent_model::config::yaml;
+use regent_model::plan::Plan;
 use serde_json::{Map, Value, json};
 
 use super::text_file;
-use crate::config::yaml;
-use crate::infra::node::NodeFile;
-use crate::plan::Plan;
-use crate::reconcile::peers::{MergedPod, document};
+use crate::peers::{MergedPod, document};
 
 /// The patches of one join. kubeadm applies them in the order of their paths: those of `cluster.yaml`, then the peer's
 /// settings, then again those that `cluster.yaml` is changing and the peer does not have yet.
@@ -141,8 +141,9 @@ fn patch_file(stage: &str, name: &str, text: String) -> NodeFile {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::fixture::planned;
+
     use super::*;
-    use crate::plan::derive::tests::planned;
 
     #[test]
     fn cluster_yaml_wins_over_the_peer_and_the_peer_over_regents_defaults() {

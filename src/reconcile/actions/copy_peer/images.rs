@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use regent_clients::kubernetes::{Kubernetes, brings_network, patiently};
+use regent_infra::node::{script_file, sending};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::NodePlan;
 use serde_json::Value;
 
-use crate::clients::kubernetes::{Kubernetes, brings_network, patiently};
-use crate::event::chain;
-use crate::infra::node::{script_file, sending};
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::lookup::session;
-use crate::reconcile::{ReconcileError, Refusal};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::lookup::session;
+use crate::{ReconcileError, Refusal};
 
 /// The time for pulling all images at once: some 500 MB at 2 MB/s.
 const PULL_TIMEOUT: Duration = Duration::from_secs(240);

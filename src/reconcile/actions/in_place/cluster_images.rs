@@ -6,22 +6,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::lab::Record;
+use regent_infra::node::{quoted, script_file};
+use regent_infra::site::Site;
+use regent_model::config::Source;
+use regent_model::fan_out::try_on_nodes;
+use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_store::image::{self, NodeImage};
 use serde_json::Value;
 
 use super::{give, needed_images};
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::Source;
-use crate::fan_out::try_on_nodes;
-use crate::infra::lab::Record;
-use crate::infra::node::{quoted, script_file};
-use crate::infra::site::Site;
-use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::actions::{addons, images};
-use crate::reconcile::lookup::{holds, session};
-use crate::reconcile::operations::adopted::{self, LENT};
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::store::image::{self, NodeImage};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::actions::{addons, images};
+use crate::lookup::{holds, session};
+use crate::operations::adopted::{self, LENT};
+use crate::{ReconcileError, Refusal};
 
 const UPSTREAM: &str = "registry.k8s.io";
 
@@ -31,7 +31,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(300);
 const LIST: &str = "ctr --namespace k8s.io images list --quiet";
 
 /// Whether the cluster's host nodes pull Kubernetes' images, and do not get them from the store.
-pub(in crate::reconcile) fn prefers_registry(site: &Site) -> bool {
+pub(crate) fn prefers_registry(site: &Site) -> bool {
     has_own_images(&site.plan, &site.lab.record())
 }
 
@@ -213,11 +213,11 @@ pub(super) fn copy_settings(stored: &Value, rendered: &mut Value, node: &NodePla
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::lab::fixture::{once_adopted, recorded};
+    use regent_model::fixture::planned;
     use serde_json::json;
 
     use super::*;
-    use crate::infra::lab::tests::{once_adopted, recorded};
-    use crate::plan::derive::tests::planned;
 
     /// An adopted cluster keeps pulling, also after its last adopted node has left.
     #[test]

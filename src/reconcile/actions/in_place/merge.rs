@@ -3,9 +3,8 @@
 //! kubeadm's own upgrade rewrites the manifest and drops manual edits. Here the old and the new kubeadm each render the
 //! pod, and only the differences between the two are applied to the node's manifest.
 
+use regent_store::image::PatchImage;
 use serde_json::{Map, Value};
-
-use crate::store::image::PatchImage;
 
 const IMAGE: &str = "/spec/containers/0/image";
 
@@ -53,7 +52,7 @@ fn tag(pod: &Value) -> Option<&str> {
 }
 
 /// A static pod's command and arguments, without those in which kubelet expands variables.
-pub(in crate::reconcile::actions) fn command(pod: &Value) -> impl Iterator<Item = &str> {
+pub(in crate::actions) fn command(pod: &Value) -> impl Iterator<Item = &str> {
     let lists = ["command", "args"].map(|key| pod["spec"]["containers"][0][key].as_array());
     let words = lists.into_iter().flatten().flatten();
     let words = words.filter_map(Value::as_str);
@@ -87,10 +86,7 @@ fn merge(before: Option<&Value>, own: Option<&Value>, after: Option<&Value>) -> 
 }
 
 /// Finds the list item that corresponds to `item`: flags match up to `=`, and containers, volumes and ports by `name`.
-pub(in crate::reconcile::actions) fn named<'a>(
-    list: &'a [Value],
-    item: &Value,
-) -> Option<&'a Value> {
+pub(in crate::actions) fn named<'a>(list: &'a [Value], item: &Value) -> Option<&'a Value> {
     fn name(item: &Value) -> Option<&str> {
         match item {
             Value::String(flag) => flag.split('=').next(),

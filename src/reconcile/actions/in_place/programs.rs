@@ -3,19 +3,20 @@
 //! They may come from packages. Those are then held, as kubeadm's guide asks, so that no system update brings an older
 //! kubelet back, and installing a later package still works. A node that leaves the cluster gets its own binaries back.
 
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::os;
+use regent_infra::site::Site;
+use regent_model::config::layout::TOOLS_DIR;
+use regent_model::plan::render::kubeadm::upgrade_arguments;
+use regent_model::plan::{NodeKind, NodePlan};
+use regent_store::image::NodeImage;
+
 use super::{give, refuse_if_rejected};
-use crate::config::layout::TOOLS_DIR;
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::os;
-use crate::infra::site::Site;
-use crate::plan::render::kubeadm::upgrade_arguments;
-use crate::plan::{NodeKind, NodePlan};
-use crate::reconcile::actions::kubeadm;
-use crate::reconcile::error::refuse;
-use crate::reconcile::lookup::session;
-use crate::reconcile::operations::adopted::LENT;
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::store::image::NodeImage;
+use crate::actions::kubeadm;
+use crate::error::refuse;
+use crate::lookup::session;
+use crate::operations::adopted::LENT;
+use crate::{ReconcileError, Refusal};
 
 /// A path that cannot exist, at which a trial run of kubelet stops.
 const MISSING_KUBECONFIG: &str = "/dev/null/none";
@@ -96,7 +97,7 @@ pub(super) async fn try_new_kubelet(
 }
 
 /// Returns why a kubelet would not start with the flags of the node's service and some `more`.
-pub(in crate::reconcile::actions) async fn try_kubelet(
+pub(in crate::actions) async fn try_kubelet(
     site: &Site,
     node: &NodePlan,
     kubelet: &str,

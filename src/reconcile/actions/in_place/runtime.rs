@@ -1,18 +1,19 @@
 //! Makes sure that a host node's containerd suits the next Kubernetes version. regent replaces only one that it installed.
 
+use regent_infra::node::script_file;
+use regent_infra::os;
+use regent_infra::server_checks::minimum_containerd;
+use regent_infra::site::Site;
+use regent_model::config::KubernetesVersion;
+use regent_model::fan_out::on_nodes;
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::NodeImage;
+
 use super::give;
-use crate::config::KubernetesVersion;
-use crate::fan_out::on_nodes;
-use crate::infra::node::script_file;
-use crate::infra::os;
-use crate::infra::server_checks::minimum_containerd;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::error::refuse;
-use crate::reconcile::operations::adopted::LENT;
-use crate::reconcile::{ReconcileError, Refusal};
-use crate::store::image::NodeImage;
+use crate::actions::control_plane::ASK;
+use crate::error::refuse;
+use crate::operations::adopted::LENT;
+use crate::{ReconcileError, Refusal};
 
 /// Prints containerd's version, and `regent` if the record of an installation lists it.
 const ASK_NODE: &str = "containerd --version\n\
@@ -80,11 +81,7 @@ fn too_old(node: &NodePlan, version: &str, kubernetes: KubernetesVersion) -> Ref
 }
 
 /// Refuses an upgrade of the cluster from `now` to `wanted` for every server whose own containerd is too old.
-pub(in crate::reconcile) async fn runtime_refusals(
-    site: &Site,
-    now: &Plan,
-    wanted: &Plan,
-) -> Vec<Refusal> {
+pub(crate) async fn runtime_refusals(site: &Site, now: &Plan, wanted: &Plan) -> Vec<Refusal> {
     let staying = now.hosts().filter(|it| wanted.node(&it.name).is_some());
     let refusals = staying.map(
         async |node| match verdict(site, node, wanted.kubernetes).await {

@@ -1,23 +1,23 @@
 //! Upgrades the static pods of host nodes and adopted clusters, which may have edits that `cluster.yaml` does not describe. Each pod
 //! is [merged](super::merge), and its flags are tried with the new binary.
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::config::yaml;
+use regent_model::plan::NodePlan;
+use regent_store::image::NodeImage;
 use serde_json::Value;
 
 use super::merge::{self, Versions};
 use super::{cluster_images, etcd_topology, give, refuse_if_rejected};
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::yaml;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{random_secrets, restored_config};
-use crate::reconcile::actions::kubeadm;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::lookup::session;
-use crate::reconcile::observe::state::kubeadm::{STATIC_PODS, made_on};
-use crate::reconcile::operations::adopted::LENT;
-use crate::store::image::NodeImage;
+use crate::ReconcileError;
+use crate::actions::control_plane::{random_secrets, restored_config};
+use crate::actions::kubeadm;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::lookup::session;
+use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
+use crate::operations::adopted::LENT;
 
 /// Where a node keeps its original manifests, with their comments.
 const ORIGINALS: &str = "/var/lib/regent/manifests-before-upgrade";
@@ -134,7 +134,7 @@ async fn render_defaults(
 }
 
 /// Returns the text of a static pod's manifest, and the image of its first container.
-pub(in crate::reconcile) async fn static_pod_image(
+pub(crate) async fn static_pod_image(
     site: &Site,
     node: &NodePlan,
     path: &str,
@@ -144,7 +144,7 @@ pub(in crate::reconcile) async fn static_pod_image(
 }
 
 /// Reads a static pod's manifest, as text and parsed.
-pub(in crate::reconcile::actions) async fn read(
+pub(in crate::actions) async fn read(
     site: &Site,
     node: &NodePlan,
     path: &str,
@@ -174,7 +174,7 @@ const REJECTION_MESSAGES: [&str; 5] = [
 
 /// Returns why a pod's binary rejects its flags. The binary runs in a container without access to the node. If it
 /// cannot run that way, the flags are accepted.
-pub(in crate::reconcile::actions) async fn rejected_flag(
+pub(in crate::actions) async fn rejected_flag(
     site: &Site,
     node: &NodePlan,
     pod: &Value,

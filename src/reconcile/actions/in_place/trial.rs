@@ -3,24 +3,24 @@
 //! A kubelet keeps running with flags that it could not start with, so even the restart for an etcd patch must wait.
 
 use futures::{StreamExt as _, stream};
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::quoted;
+use regent_infra::site::Site;
+use regent_model::plan::{NodePlan, NodeRole};
+use regent_store::image::NodeImage;
 
 use super::{cluster_images, programs, static_pods};
-use crate::clients::kubernetes::Kubernetes;
-use crate::infra::node::quoted;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::error::refuse;
-use crate::reconcile::lookup::holds;
-use crate::reconcile::operations::adopted::LENT;
-use crate::store::image::NodeImage;
+use crate::ReconcileError;
+use crate::error::refuse;
+use crate::lookup::holds;
+use crate::operations::adopted::LENT;
 
 /// How many nodes are tried at a time. Each holds a binary in regent's memory.
 const AT_A_TIME: usize = 8;
 
 /// Refuses the upgrade from the image `before` to the site's version and `image`, if a host node lacks an image or has
 /// a setting that the new version rejects. The nodes keep only the new images.
-pub(in crate::reconcile) async fn try_new_version(
+pub(crate) async fn try_new_version(
     site: &Site,
     before: &NodeImage,
     image: &NodeImage,

@@ -7,11 +7,12 @@
 
 use std::time::Duration;
 
-use crate::clients::etcd::PEER_PORT;
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::lookup::leaving;
-use crate::reconcile::observe::state::Etcd;
+use regent_clients::etcd::PEER_PORT;
+use regent_infra::site::Site;
+use regent_model::plan::NodePlan;
+
+use crate::lookup::leaving;
+use crate::observe::state::Etcd;
 
 /// How long a stream can stay [jammed](is_jammed) before etcd closes it: the time to fill the buffer, plus the write
 /// timeout.

@@ -1,15 +1,15 @@
 //! Applies the difference between two renderings of a file to the node's own version of it. Pure.
 //!
-//! Unlike in an [upgrade](crate::reconcile::actions::in_place::merge), the new value wins over the owner's: the user has
+//! Unlike in an [upgrade](crate::actions::in_place::merge), the new value wins over the owner's: the user has
 //! just asked for it in `cluster.yaml`.
 
 use std::collections::BTreeMap;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::parse_flag;
 use serde_json::{Map, Value};
 
-use crate::config::parse_flag;
-use crate::reconcile::actions::in_place::merge::named;
+use crate::actions::in_place::merge::named;
 
 /// Returns `own` with everything that differs between `before` and `after`. Applying it again changes nothing.
 pub(super) fn apply(before: &Value, own: &Value, after: &Value) -> Value {

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use regent_infra::node::{NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::config::yaml;
+use regent_model::plan::custom::KUBELET_PATCH;
+use regent_model::plan::render::kubeadm::restored;
+use regent_model::plan::{ComponentSettings, NodePlan, NodeRole, Plan};
+use regent_store::image::NodeImage;
 use serde_json::{Value, json};
 
 use super::{change, components};
-use crate::config::yaml;
-use crate::infra::node::{NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::plan::custom::KUBELET_PATCH;
-use crate::plan::render::kubeadm::restored;
-use crate::plan::{ComponentSettings, NodePlan, NodeRole, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::random_secrets;
-use crate::reconcile::actions::{in_place, kubeadm};
-use crate::reconcile::lookup::session;
-use crate::store::image::NodeImage;
+use crate::ReconcileError;
+use crate::actions::control_plane::random_secrets;
+use crate::actions::{in_place, kubeadm};
+use crate::lookup::session;
 
 /// The directory on a node for everything that a change of settings needs until it has ended.
 pub(super) const STAGING: &str = "/var/lib/regent/settings";

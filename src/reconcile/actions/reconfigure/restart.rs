@@ -6,22 +6,22 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures::future::{Either, select};
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::script_file;
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::node_time;
+use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 
 use super::render::STAGING;
 use super::{Changes, components, refused};
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::node::script_file;
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::node_time;
-use crate::plan::{NodeKind, NodePlan, NodeRole};
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::{kubeadm, load_balancer};
-use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::operations::rotate;
-use crate::reconcile::{ReconcileError, Refusal, wait};
+use crate::actions::control_plane::ASK;
+use crate::actions::{kubeadm, load_balancer};
+use crate::lookup::{api_server, session};
+use crate::observe::observe_etcd;
+use crate::operations::rotate;
+use crate::{ReconcileError, Refusal, wait};
 
 /// Where a node keeps the files that the last change replaced.
 const SAVED: &str = "/var/lib/regent/settings-before";

@@ -6,23 +6,23 @@
 
 use futures::future::join_all;
 use jiff::Timestamp;
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::plan::{NodePlan, NodeRole};
 
 use super::{SCRIPT, install_script};
-use crate::certificate;
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{ASK, key_or_certificate};
-use crate::reconcile::lookup::session;
+use crate::ReconcileError;
+use crate::actions::control_plane::{ASK, key_or_certificate};
+use crate::lookup::session;
 
 /// The cross certificates of `ca.crt`, newest first, in the certificate directory.
-pub(in crate::reconcile) const CROSS: &str = "ca.cross";
+pub(crate) const CROSS: &str = "ca.cross";
 
 /// Rotations by earlier releases of regent left the cross certificate only behind the certificates that they signed.
 const SOURCES: [&str; 3] = [CROSS, "apiserver.crt", "apiserver-kubelet-client.crt"];
 
 /// Updates [`CROSS`] on a node for the CA certificate `ca`, from its own files or its peers'. Returns whether there is a cross certificate.
-pub(in crate::reconcile) async fn provide(
+pub(crate) async fn provide(
     site: &Site,
     node: &NodePlan,
     ca: &[u8],
@@ -52,7 +52,7 @@ pub(in crate::reconcile) async fn provide(
 
 /// Prepares a node on which kubeadm is about to write the API server's certificate to `path`. Returns the command to run afterwards, if the CA
 /// has a cross certificate.
-pub(in crate::reconcile) async fn keep(
+pub(crate) async fn keep(
     site: &Site,
     node: &NodePlan,
     ca: &[u8],

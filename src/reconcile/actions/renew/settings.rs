@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::site::Site;
+use regent_model::node_time;
 use serde_json::{Map, Value};
 
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::infra::site::Site;
-use crate::node_time;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::kubeadm;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::ReconcileError;
+use crate::actions::kubeadm;
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
 
@@ -69,19 +69,20 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::yaml;
+    use regent_model::fixture::planned;
     use serde_json::json;
 
     use super::*;
-    use crate::config::yaml;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::actions::control_plane::random_secrets;
+    use crate::actions::control_plane::random_secrets;
 
     #[test]
     fn only_the_certificate_settings_change() {
         let plan = planned(|_| {});
         let node = plan.control_plane().next().unwrap();
         let file =
-            crate::plan::render::kubeadm::init(&plan, node, &random_secrets().unwrap()).unwrap();
+            regent_model::plan::render::kubeadm::init(&plan, node, &random_secrets().unwrap())
+                .unwrap();
         let values = |text: &str| {
             let documents = yaml::documents(text).unwrap().into_iter();
             Vec::from_iter(documents.map(|document| document.value))

@@ -5,8 +5,8 @@ use std::fs;
 use std::process::Command;
 
 use super::{assert_healthy, on_threads};
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Outcome, rotate_authorities};
+use crate::fake_cluster::bench::Bench;
+use crate::{Outcome, rotate_authorities};
 
 const NODES: [&str; 3] = ["m1", "m2", "w1"];
 

@@ -6,12 +6,11 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::Utf8PathBuf;
+use regent_model::config::UpgradeStrategy;
 
 use super::on_threads;
-use crate::config::UpgradeStrategy;
-use crate::program;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Action, rotate_authorities};
+use crate::fake_cluster::bench::Bench;
+use crate::{Action, rotate_authorities};
 
 const ADMIN: &str = "etc/kubernetes/admin.conf";
 const ROOT: &str = "root/.kube/config";
@@ -130,7 +129,7 @@ fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
                   cp /cluster/renewed.conf /etc/kubernetes/admin.conf\n";
     let text = fs::read_to_string(&kubeadm).unwrap();
     assert!(text.contains("\"certs renew\"*)\n"));
-    program::make(&[(&kubeadm, text.replace("\"certs renew\"*)\n", renews))]);
+    regent_testing::write_scripts(&[(&kubeadm, text.replace("\"certs renew\"*)\n", renews))]);
     (before, after)
 }
 

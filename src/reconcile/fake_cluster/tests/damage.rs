@@ -2,15 +2,14 @@
 
 use std::fs;
 
+use regent_clients::kubernetes::Kubernetes;
 use serde_json::json;
 
 use super::{assert_healthy, on_threads};
-use crate::clients::kubernetes::Kubernetes;
-use crate::ops::report;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::fake_cluster::power::wipe;
-use crate::reconcile::health;
-use crate::reconcile::{Action, Outcome, ReconcileError};
+use crate::fake_cluster::bench::Bench;
+use crate::fake_cluster::power::wipe;
+use crate::health;
+use crate::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
 /// scenarios cover those for an external etcd and for add-ons with images.
@@ -310,8 +309,8 @@ fn power_and_disks_are_lost() {
             bench.cut(node).await;
         }
         let site = bench.site();
-        let told = Box::pin(report(&site, &site.lab.record(), None)).await;
-        let seen = told.status;
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let seen = Box::pin(crate::status(&site, Some(&kubernetes))).await;
         let missing: Vec<_> = seen
             .checks
             .iter()

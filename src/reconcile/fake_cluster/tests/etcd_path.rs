@@ -4,13 +4,13 @@ use std::fs;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
+use regent_model::config::UpgradeStrategy;
+use regent_model::plan::Plan;
+use regent_store::image::PatchImage;
 
 use super::on_threads;
-use crate::config::UpgradeStrategy;
-use crate::plan::Plan;
-use crate::reconcile::Outcome;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::store::image::PatchImage;
+use crate::Outcome;
+use crate::fake_cluster::bench::Bench;
 
 const PATCHED: &str = "regent.internal/etcd:3.6.18";
 const DEPLOYED: &str = "registry.k8s.io/etcd:3.6.8-0";

@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use regent_infra::fault::{self, Component, FaultError, Impairment};
+use regent_infra::provider;
+use regent_infra::site::Site;
+
 use super::on_threads;
-use crate::infra::fault::{self, Component, FaultError, Impairment};
-use crate::infra::provider;
-use crate::infra::site::Site;
-use crate::program;
-use crate::reconcile::Outcome;
-use crate::reconcile::fake_cluster::bench::Bench;
+use crate::Outcome;
+use crate::fake_cluster::bench::Bench;
 
 /// A fault is recorded while it is active, and `up` brings the node back. A fault that the provider cannot inject is
 /// refused and not recorded.
@@ -76,7 +76,7 @@ const SCARCE: [(&str, &str); 3] = [
 async fn memory_is_taken_in_turn(bench: &Bench, site: &Site) {
     let programs = SCARCE.map(|(name, does)| {
         let program = bench.truth.root.join("programs").join(name);
-        program::make(&[(&program, format!("#!/bin/sh\n{does}\n"))]);
+        regent_testing::write_scripts(&[(&program, format!("#!/bin/sh\n{does}\n"))]);
         program
     });
     let (m1, w1) = ("m1".parse().unwrap(), "w1".parse().unwrap());

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use regent_model::fixture::unusual;
+
 use super::{assert_healthy, on_threads};
-use crate::plan::layout::tests::unusual;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Outcome, rotate_authorities};
+use crate::fake_cluster::bench::Bench;
+use crate::{Outcome, rotate_authorities};
 
 #[test]
 fn another_layout_is_created_repaired_and_rotated() {

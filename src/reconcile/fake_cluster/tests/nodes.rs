@@ -3,15 +3,15 @@
 use std::fs;
 use std::time::Duration;
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_model::config::{BalancerNodes, Endpoint};
+use regent_model::plan::Plan;
 use serde_json::json;
 
 use super::{assert_healthy, on_threads};
-use crate::clients::kubernetes::Kubernetes;
-use crate::config::{BalancerNodes, Endpoint};
-use crate::plan::Plan;
-use crate::reconcile::actions::drain::evicted;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Action, Outcome};
+use crate::actions::drain::evicted;
+use crate::fake_cluster::bench::Bench;
+use crate::{Action, Outcome};
 
 /// An added node gets what the others have. A removed node is drained first.
 #[test]

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{assert_healthy, on_threads};
-use crate::reconcile::Outcome;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::fake_cluster::kubelets::{EXCLUDE_LB, TLS_BOOTSTRAP, mark, serves};
+use crate::Outcome;
+use crate::fake_cluster::bench::Bench;
+use crate::fake_cluster::kubelets::{EXCLUDE_LB, TLS_BOOTSTRAP, mark, serves};
 
 fn node(bench: &Bench, name: &str) -> Value {
     mark(&bench.truth, &name.parse().unwrap());

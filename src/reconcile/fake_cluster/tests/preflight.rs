@@ -4,15 +4,15 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use regent_infra::site::{Site, SkippableCheck};
+use regent_model::config::{Limit, UpgradeStrategy, Versions};
+use regent_model::event::{Event, Events};
+use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
 use super::{assert_healthy, on_threads};
-use crate::config::{Limit, UpgradeStrategy, Versions};
-use crate::event::{Event, Events};
-use crate::infra::site::{Site, SkippableCheck};
-use crate::plan::Plan;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Action, ReconcileError, replace};
+use crate::fake_cluster::bench::Bench;
+use crate::{Action, ReconcileError, replace};
 
 const WEBHOOK_DOWN: &str = r#"Internal error occurred: failed calling webhook "vault.example.com": service "vault" not found"#;
 

@@ -2,15 +2,15 @@
 
 use std::fs;
 
+use regent_model::name::NodeName;
+use regent_model::plan::BackupPlan;
+use regent_testing::authority::Authority;
+
 use super::{assert_healthy, on_threads};
-use crate::clients::kubernetes::authority::Authority;
-use crate::name::NodeName;
-use crate::plan::BackupPlan;
-use crate::program;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::fake_cluster::power::wipe;
-use crate::reconcile::operations::adopted::LENT;
-use crate::reconcile::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
+use crate::fake_cluster::bench::Bench;
+use crate::fake_cluster::power::wipe;
+use crate::operations::adopted::LENT;
+use crate::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
 
 /// m1 lost its disk, and the plan has no other node. The data must not be reported as lost while the others still serve
 /// it.
@@ -207,7 +207,7 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
         let disk = bench.disk(node.name.as_str());
         let lent = disk.join(&LENT[1..]);
         fs::create_dir_all(&lent).unwrap();
-        program::make(&[(lent.join("age"), AGE), (lent.join("etcdctl"), ETCDCTL)]);
+        regent_testing::write_scripts(&[(lent.join("age"), AGE), (lent.join("etcdctl"), ETCDCTL)]);
         fs::create_dir_all(disk.join("var/lib/etcd/member/snap")).unwrap();
         let manifest = disk.join("etc/kubernetes/manifests/kube-apiserver.yaml");
         fs::write(manifest, "image: kube-apiserver:v1.35.4\n").unwrap();

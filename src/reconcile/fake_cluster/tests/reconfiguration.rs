@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use regent_model::config::{ClusterSpec, NodeGroup};
+use regent_model::plan::{Plan, PlannedFile};
 use serde_json::json;
 
 use super::on_threads;
-use crate::config::{ClusterSpec, NodeGroup};
-use crate::plan::{Plan, PlannedFile};
-use crate::reconcile::Outcome;
-use crate::reconcile::fake_cluster::bench::Bench;
+use crate::Outcome;
+use crate::fake_cluster::bench::Bench;
 
 const SCHEDULER: &str = "etc/kubernetes/manifests/kube-scheduler.yaml";
 const KUBELET: &str = "var/lib/kubelet/config.yaml";

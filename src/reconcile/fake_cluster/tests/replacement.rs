@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use regent_store::image::NodeImage;
 use serde_json::json;
 
 use super::{assert_healthy, on_threads};
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::fake_cluster::power::wipe;
-use crate::reconcile::replace;
-use crate::store::image::NodeImage;
+use crate::fake_cluster::bench::Bench;
+use crate::fake_cluster::power::wipe;
+use crate::replace;
 
 /// Any node can be replaced, including the first, unless it has the last copy of etcd's data.
 #[test]

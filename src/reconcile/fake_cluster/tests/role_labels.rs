@@ -1,9 +1,10 @@
 //! Labels that a kubelet may not set on its own Node.
 
+use regent_model::plan::render::kubeadm::{InitSecrets, init};
+
 use super::on_threads;
-use crate::plan::render::kubeadm::{InitSecrets, init};
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Action, steps};
+use crate::fake_cluster::bench::Bench;
+use crate::{Action, steps};
 
 const ROLE: &str = "node-role.kubernetes.io/worker";
 

@@ -1,25 +1,26 @@
 //! regent's work grows in proportion to the number of nodes, and its connections do not grow at all.
 //!
-//! Work is counted, never timed: commands, API requests, and [uses of node names](crate::name::uses).
+//! Work is counted, never timed: commands, API requests, and [uses of node names](regent_model::name::uses).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::pool::ALWAYS_CONNECTED;
+use regent_model::fan_out::NODES_AT_ONCE;
+use regent_model::fixture::planned;
+use regent_model::name::uses;
+use regent_model::plan::{NodeRole, difference};
+
 use super::super::bench::Bench;
 use super::super::crowd::Crowd;
 use super::{assert_healthy, on_threads};
-use crate::clients::kubernetes::Kubernetes;
-use crate::fan_out::NODES_AT_ONCE;
-use crate::infra::node::pool::ALWAYS_CONNECTED;
-use crate::name::uses;
-use crate::plan::derive::tests::planned;
-use crate::plan::{NodeRole, difference};
-use crate::reconcile::actions::connectivity;
-use crate::reconcile::observe::state::ObservedState;
-use crate::reconcile::operations::status;
-use crate::reconcile::preflight::{self, Operation};
-use crate::reconcile::{Action, Next, ObserveTimeouts, next, observe, planner};
+use crate::actions::connectivity;
+use crate::observe::state::ObservedState;
+use crate::operations::status;
+use crate::preflight::{self, Operation};
+use crate::{Action, Next, ObserveTimeouts, next, observe, planner};
 
 /// Long enough for any test machine.
 const TIMEOUTS: ObserveTimeouts = ObserveTimeouts {

@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use regent_model::config::SecretsCipher;
+use regent_model::plan::render::kubeadm::encryption_keys;
+
 use super::on_threads;
-use crate::config::SecretsCipher;
-use crate::plan::render::kubeadm::encryption_keys;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Outcome, ReconcileError, rotate_secrets_key};
+use crate::fake_cluster::bench::Bench;
+use crate::{Outcome, ReconcileError, rotate_secrets_key};
 
 pub(super) const FILE: &str = "etc/kubernetes/pki/secrets.key";
 

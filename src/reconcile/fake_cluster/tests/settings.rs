@@ -3,12 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use regent_model::config::{SecretsCipher, Taint};
+use regent_model::plan::render::kubeadm::encryption_keys;
+
 use super::secrets::FILE;
 use super::{assert_healthy, on_threads};
-use crate::config::{SecretsCipher, Taint};
-use crate::plan::render::kubeadm::encryption_keys;
-use crate::reconcile::Outcome;
-use crate::reconcile::fake_cluster::bench::Bench;
+use crate::Outcome;
+use crate::fake_cluster::bench::Bench;
 
 /// The nodes that a flag affects are recreated one at a time, after kubeadm's configuration is updated. An unencrypted
 /// cluster starts to encrypt Secrets this way, and no API server meets a Secret that it cannot read.

@@ -7,8 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::on_threads;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{rotate_service_account_key, rotate_service_account_key_with};
+use crate::fake_cluster::bench::Bench;
+use crate::{rotate_service_account_key, rotate_service_account_key_with};
 
 const MANIFEST: &str = "etc/kubernetes/manifests/kube-apiserver.yaml";
 

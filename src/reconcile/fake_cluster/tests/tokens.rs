@@ -4,9 +4,8 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use super::{assert_healthy, on_threads};
-use crate::program;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::{Outcome, rotate_service_account_key};
+use crate::fake_cluster::bench::Bench;
+use crate::{Outcome, rotate_service_account_key};
 
 /// A rotation resumes after a kill at any point. The old key stays as long as pods have tokens that it signed.
 #[test]
@@ -63,7 +62,7 @@ fn service_account_key_rotation() {
         // By the nodes' clocks, which are behind this machine's, they have just started.
         let clock = bench.truth.root.join("programs/date");
         let behind = "#!/bin/sh\nexec /usr/bin/date --date='25 hours ago' \"$@\"\n";
-        program::make(&[(&clock, behind)]);
+        regent_testing::write_scripts(&[(&clock, behind)]);
         let signed = rotate_service_account_key(&bench.site()).await.unwrap();
         assert!(signed.old_until.is_some(), "{signed:?}");
         fs::remove_file(clock).unwrap();

@@ -3,15 +3,15 @@
 use std::fs;
 use std::time::Duration;
 
+use regent_infra::provider::Boot;
+use regent_model::config::{Connect, KubernetesVersion, UpgradeStrategy, Versions};
+use regent_model::plan::Plan;
 use serde_json::json;
 
 use super::on_threads;
-use crate::config::{Connect, KubernetesVersion, UpgradeStrategy, Versions};
-use crate::infra::provider::Boot;
-use crate::plan::Plan;
-use crate::reconcile::fake_cluster::bench::Bench;
-use crate::reconcile::operations::upgrade;
-use crate::reconcile::{Outcome, ReconcileError};
+use crate::fake_cluster::bench::Bench;
+use crate::operations::upgrade;
+use crate::{Outcome, ReconcileError};
 
 /// A cluster at the second newest version, and a plan with the newest.
 async fn before_the_newest(

@@ -1,14 +1,15 @@
 //! The health check of etcd: quorum, members and alarms.
 
+use regent_model::plan::{NodePlan, Plan};
+
 use super::{join_problems, listed, names};
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::observe::state::ObservedState;
+use crate::observe::state::ObservedState;
 
 /// Precedes the names of nodes whose members do not vote or answer, while etcd has a quorum.
 const UNHEALTHY_MEMBER: &str = "no healthy voting member";
 
 /// Whether a failed check's line reports such a member. The public [`Check`] and errors carry only text.
-pub(in crate::reconcile) fn reports_unhealthy_member(line: &str) -> bool {
+pub(crate) fn reports_unhealthy_member(line: &str) -> bool {
     line.contains(UNHEALTHY_MEMBER)
 }
 

@@ -1,12 +1,12 @@
 //! Tests of the health checks, and of the stale information that they ignore.
 
 use jiff::{SignedDuration, Timestamp};
+use regent_clients::kubernetes::{Lease, PodStatus, Rollout};
+use regent_model::fixture::planned;
 
 use super::*;
-use crate::clients::kubernetes::{Lease, PodStatus, Rollout};
-use crate::plan::derive::tests::planned;
-use crate::reconcile::observe::state::NodeObservation;
-use crate::reconcile::planner;
+use crate::observe::state::NodeObservation;
+use crate::planner;
 
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
 

@@ -1,12 +1,12 @@
 use camino::Utf8PathBuf;
+use regent_model::fixture::planned;
+use regent_model::plan::ImageArchive;
+use regent_store::Sha256;
+use regent_testing::authority::Authority;
 
 use super::*;
-use crate::clients::kubernetes::authority::Authority;
-use crate::plan::ImageArchive;
-use crate::plan::derive::tests::planned;
-use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::Stage;
-use crate::store::Sha256;
+use crate::fingerprint;
+use crate::observe::state::Stage;
 
 const CLOCK: Timestamp = Timestamp::constant(1_764_000_000, 0);
 
@@ -25,7 +25,7 @@ fn node(name: &str) -> NodePlan {
 /// `existing`.
 #[test]
 fn a_member_that_would_bootstrap_is_incomplete() {
-    let files = crate::reconcile::observe::state::kubeadm::whole(&node("m1"));
+    let files = crate::observe::state::kubeadm::whole(&node("m1"));
     let files: String = files.iter().map(|file| format!("file={file}\n")).collect();
     let stage = |pod: &str| {
         let text = format!("{files}{pod}data=yes\nunits=inactive active active\n");

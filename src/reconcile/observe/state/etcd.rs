@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::clients::etcd::{self, Member, MemberStatus};
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use regent_clients::etcd::{self, Member, MemberStatus};
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
 
 /// etcd's state, according to the members that answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -137,9 +137,10 @@ impl Etcd {
 
 #[cfg(test)]
 mod tests {
-    use crate::name::NodeName;
-    use crate::plan::derive::tests::planned;
-    use crate::reconcile::planner::after_up;
+    use regent_model::fixture::planned;
+    use regent_model::name::NodeName;
+
+    use crate::planner::after_up;
 
     #[test]
     fn a_learner_takes_no_change_of_members() {

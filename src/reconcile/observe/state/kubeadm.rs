@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::{NodePlan, NodeRole};
+use regent_model::plan::{NodePlan, NodeRole};
 
 /// kubeadm's state on a node, as kubeadm itself would find it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -35,10 +35,10 @@ pub enum Stage {
 }
 
 /// kubelet's configuration, as kubeadm writes it.
-pub(in crate::reconcile) const KUBELET: &str = "/var/lib/kubelet/config.yaml";
+pub(crate) const KUBELET: &str = "/var/lib/kubelet/config.yaml";
 
 /// kubeadm's files on a worker.
-pub(in crate::reconcile) const WORKER: [&str; 4] = [
+pub(crate) const WORKER: [&str; 4] = [
     "kubelet.conf",
     "pki/ca.crt",
     KUBELET,
@@ -47,11 +47,11 @@ pub(in crate::reconcile) const WORKER: [&str; 4] = [
 ];
 
 /// The kubeconfigs of a control-plane node, except kubelet's.
-pub(in crate::reconcile) const KUBECONFIGS: [&str; 3] =
+pub(crate) const KUBECONFIGS: [&str; 3] =
     ["admin.conf", "controller-manager.conf", "scheduler.conf"];
 
 /// The static pods of a control-plane node.
-pub(in crate::reconcile) const STATIC_PODS: [&str; 4] = [
+pub(crate) const STATIC_PODS: [&str; 4] = [
     "manifests/etcd.yaml",
     "manifests/kube-apiserver.yaml",
     "manifests/kube-controller-manager.yaml",
@@ -60,10 +60,10 @@ pub(in crate::reconcile) const STATIC_PODS: [&str; 4] = [
 
 /// The key with which API servers encrypt Secrets, if enabled. regent creates it. kubeadm mounts its directory into API
 /// servers, and empties that directory on reset.
-pub(in crate::reconcile) const SECRETS_KEY: &str = "pki/secrets.key";
+pub(crate) const SECRETS_KEY: &str = "pki/secrets.key";
 
 /// The keys from which kubeadm can regenerate all other files, and [`SECRETS_KEY`].
-pub(in crate::reconcile) const KEYS: [&str; 8] = [
+pub(crate) const KEYS: [&str; 8] = [
     "pki/ca.crt",
     "pki/ca.key",
     "pki/etcd/ca.crt",
@@ -75,7 +75,7 @@ pub(in crate::reconcile) const KEYS: [&str; 8] = [
 ];
 
 /// The keys and certificates that kubeadm derives from [`KEYS`], each certificate with its key.
-pub(in crate::reconcile) const DERIVED: [&str; 15] = [
+pub(crate) const DERIVED: [&str; 15] = [
     "pki/sa.pub",
     "pki/apiserver.crt",
     "pki/apiserver.key",
@@ -94,7 +94,7 @@ pub(in crate::reconcile) const DERIVED: [&str; 15] = [
 ];
 
 /// kubeadm's files on a control-plane node, apart from etcd's data.
-pub(in crate::reconcile) const CONTROL_PLANE: [&[&str]; 5] = [
+pub(crate) const CONTROL_PLANE: [&[&str]; 5] = [
     &KUBECONFIGS,
     &["kubelet.conf", KUBELET],
     &STATIC_PODS,
@@ -103,21 +103,21 @@ pub(in crate::reconcile) const CONTROL_PLANE: [&[&str]; 5] = [
 ];
 
 /// The API servers' client certificate for an external etcd, and that etcd's CA. kubeadm reads them from these paths.
-pub(in crate::reconcile) const ETCD_CLIENT: [&str; 3] = [
+pub(crate) const ETCD_CLIENT: [&str; 3] = [
     "pki/etcd/ca.crt",
     "pki/apiserver-etcd-client.crt",
     "pki/apiserver-etcd-client.key",
 ];
 
 /// Every file that kubeadm or regent creates in kubeadm's directories, on any node.
-pub(in crate::reconcile) fn all_files() -> impl Iterator<Item = &'static str> {
+pub(crate) fn all_files() -> impl Iterator<Item = &'static str> {
     let others = ["super-admin.conf", "bootstrap-kubelet.conf"];
     let control_plane = CONTROL_PLANE.into_iter().flatten().copied();
     control_plane.chain(WORKER).chain(others)
 }
 
 /// Selects the files that belong on a node: etcd's on nodes with a member, the rest on control-plane nodes.
-pub(in crate::reconcile) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> Vec<&'f str> {
+pub(crate) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> Vec<&'f str> {
     let here = |file: &&str| match *file {
         SECRETS_KEY => !node.secrets.is_none(),
         file if file.contains("etcd") => node.has_member(),
@@ -127,7 +127,7 @@ pub(in crate::reconcile) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> V
 }
 
 /// All files of a fully joined node, apart from etcd's data.
-pub(in crate::reconcile) fn whole(node: &NodePlan) -> Vec<&'static str> {
+pub(crate) fn whole(node: &NodePlan) -> Vec<&'static str> {
     let mut files = match node.role {
         NodeRole::Worker => WORKER.to_vec(),
         _ => made_on(node, &CONTROL_PLANE.concat()),

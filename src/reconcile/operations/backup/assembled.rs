@@ -7,25 +7,25 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::Utf8Path;
 use jiff::Timestamp;
+use regent_clients::kubernetes;
+use regent_infra::node::{CommandFailure, Node, NodeError, NodeFile, script_file};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::render::backup::{
+    ABOUT, FILES_OF_KUBEADM, RECORD, SNAPSHOT, SUMS, id_for, pack_for, prune,
+};
+use regent_model::plan::{BackupPlan, Plan};
+use regent_model::sha256::Sha256;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use super::opened::{has_valid_checksum, version_in};
 use super::{AGE_HEADER, BACKUP_TIMEOUT, Backup, check};
-use crate::clients::kubernetes;
-use crate::event::chain;
-use crate::infra::node::{CommandFailure, Node, NodeError, NodeFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::render::backup::{
-    ABOUT, FILES_OF_KUBEADM, RECORD, SNAPSHOT, SUMS, id_for, pack_for, prune,
-};
-use crate::plan::{BackupPlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{ASK, is_foreign};
-use crate::reconcile::lookup::session;
-use crate::reconcile::observe::look::API_FLAG;
-use crate::sha256::Sha256;
+use crate::ReconcileError;
+use crate::actions::control_plane::{ASK, is_foreign};
+use crate::lookup::session;
+use crate::observe::look::API_FLAG;
 
 /// The API server's keys that are outside `/etc/kubernetes`, within the archive. A restore does not read them.
 const OUTSIDE: &str = "outside.tar";
@@ -35,25 +35,26 @@ const NO_CLIENT: u32 = 127;
 
 /// An encrypted backup in memory.
 #[derive(Debug)]
-pub(crate) struct Assembled {
+#[doc(hidden)]
+pub struct Assembled {
     /// The node that supplied its contents.
-    pub(crate) node: NodeName,
+    pub node: NodeName,
     /// Its description. The path is where the node keeps a copy, if it does.
-    pub(crate) backup: Backup,
-    pub(crate) content: Vec<u8>,
+    pub backup: Backup,
+    pub content: Vec<u8>,
     /// Why regent could not restore it. Its snapshot is intact in any case.
-    pub(crate) obstacle: Option<String>,
+    pub obstacle: Option<String>,
 }
 
 /// Whether a cluster's backups are made this way: no node of regent's has a stacked etcd member.
-pub(crate) fn is_assembled(plan: &Plan) -> bool {
+pub fn is_assembled(plan: &Plan) -> bool {
     let mut nodes = plan.control_plane();
     nodes.all(|node| node.adopted || (node.external_etcd && node.kind().is_on_server()))
 }
 
 /// Makes a backup through the first control-plane node whose backup passes the restore's checks, or else through any
 /// that can make one. Returns `None` if no node has a client for etcd.
-pub(crate) async fn assemble(
+pub async fn assemble(
     site: &Site,
     plan: &BackupPlan,
     age: &Utf8Path,
@@ -73,7 +74,7 @@ pub(crate) async fn assemble(
 }
 
 /// Stores a copy on the backup's node, and deletes the oldest ones there.
-pub(crate) async fn keep_copy(
+pub async fn keep_copy(
     site: &Site,
     plan: &BackupPlan,
     made: &Assembled,

@@ -9,22 +9,22 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::node::NodeFile;
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::config::{Architecture, KubernetesVersion};
+use regent_model::file;
+use regent_model::file::format::FormatError;
+use regent_model::name::ClusterName;
+use regent_model::plan::Plan;
+use regent_model::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
+use regent_model::sha256::{Sha256, hex};
+use regent_store::image::NodeImage;
 use serde_json::json;
 
 use self::about::{About, FORMAT};
 use self::files::Files;
-use crate::certificate;
-use crate::config::{Architecture, KubernetesVersion};
-use crate::file;
-use crate::file::format::FormatError;
-use crate::infra::node::NodeFile;
-use crate::infra::site::Site;
-use crate::name::ClusterName;
-use crate::plan::Plan;
-use crate::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
-use crate::reconcile::ReconcileError;
-use crate::sha256::{Sha256, hex};
-use crate::store::image::NodeImage;
+use crate::ReconcileError;
 
 /// A decrypted and checked backup. It contains the cluster's keys, so it stays in memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub struct OpenedBackup {
     /// The backup's description.
     pub about: About,
     /// etcd's snapshot.
-    pub(in crate::reconcile) snapshot: Vec<u8>,
+    pub(crate) snapshot: Vec<u8>,
     /// The keys from which kubeadm derives its other files, and the user's files that the control plane needs.
-    pub(in crate::reconcile) keys: Vec<NodeFile>,
+    pub(crate) keys: Vec<NodeFile>,
 }
 
 /// Why a backup cannot be used.
@@ -104,7 +104,8 @@ impl OpenedBackup {
     }
 
     /// Like [`open`](Self::open), without [`check_version`](Self::check_version).
-    pub(crate) fn open_any_version(
+    #[doc(hidden)]
+    pub fn open_any_version(
         path: &Utf8Path,
         identity: &Utf8Path,
         image: &NodeImage,
@@ -115,7 +116,8 @@ impl OpenedBackup {
     }
 
     /// Refuses a backup of another Kubernetes version than the plan's.
-    pub(crate) fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
+    #[doc(hidden)]
+    pub fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
         let (own, planned) = (&self.about.kubernetes, plan.kubernetes.tag());
         match *own == planned {
             true => Ok(()),
@@ -128,7 +130,7 @@ impl OpenedBackup {
 
     /// Records the backup's CA in a lab that has no kubeconfig yet. If this process dies before etcd starts, the next
     /// `up` then does not bootstrap an empty cluster.
-    pub(in crate::reconcile) fn claim(&self, site: &Site) -> Result<(), ReconcileError> {
+    pub(crate) fn claim(&self, site: &Site) -> Result<(), ReconcileError> {
         let path = site.kubeconfig();
         let ca = self
             .keys
@@ -148,7 +150,7 @@ impl OpenedBackup {
 
     /// A backup of a cluster with the given keys.
     #[cfg(test)]
-    pub(in crate::reconcile) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
+    pub(crate) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
         let required_keys = files::required_keys(plan).into_iter();
         let files = required_keys.map(|name| (format!("kubernetes/{name}"), key(name)));
         Self {

@@ -1,7 +1,7 @@
+use regent_model::fixture::planned;
 use serde_json::json;
 
 use super::*;
-use crate::plan::derive::tests::planned;
 
 #[test]
 fn only_the_scripts_file_names_are_accepted() {

@@ -7,21 +7,21 @@
 //! startup keep working.
 
 use camino::Utf8PathBuf;
+use regent_infra::node::{NodeFile, ScriptFile, script_file};
+use regent_infra::site::Site;
+use regent_model::certificate;
+use regent_model::fan_out::try_on_nodes;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
 use serde::Serialize;
 
 use super::trust::trust;
 use super::{check_nodes, pass_failpoint, refused};
-use crate::certificate;
-use crate::fan_out::try_on_nodes;
-use crate::infra::node::{NodeFile, ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
-use crate::reconcile::actions::endpoint::FOLLOW;
-use crate::reconcile::actions::renew::cross;
-use crate::reconcile::lookup::{read_pki_files, session};
+use crate::ReconcileError;
+use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
+use crate::actions::endpoint::FOLLOW;
+use crate::actions::renew::cross;
+use crate::lookup::{read_pki_files, session};
 
 /// The directory of the next CAs until every node trusts them. Each has a `.crt`, a `.key` and a `.cross` file.
 pub(super) fn next_directory(site: &Site) -> String {

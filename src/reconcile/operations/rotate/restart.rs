@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use regent_clients::etcd;
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::NodePlan;
+
 use super::{refused, written};
-use crate::clients::etcd;
-use crate::event::chain;
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::provider::Capabilities;
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::actions::load_balancer::{API_RETRY_TIMEOUT, servers_up};
-use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
-use crate::reconcile::operations::defrag::caught_up;
-use crate::reconcile::{ReconcileError, wait};
+use crate::actions::load_balancer::{API_RETRY_TIMEOUT, servers_up};
+use crate::lookup::{api_server, session};
+use crate::observe::{ObserveTimeouts, client, observe_etcd};
+use crate::operations::defrag::caught_up;
+use crate::{ReconcileError, wait};
 
 /// kubelet restarts a dead container at once, and then after 10 s, 20 s and 40 s.
 pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,7 +47,7 @@ pub(super) async fn restart_if_stale(
 
 /// Waits until a node's API server is ready and the load balancers use it. One that started before `written`, a Unix
 /// time, does not count.
-pub(in crate::reconcile) async fn await_api_server(
+pub(crate) async fn await_api_server(
     site: &Site,
     node: &NodePlan,
     written: f64,

@@ -4,21 +4,21 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use regent_clients::etcd::KeyValue;
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
+use regent_model::plan::render::kubeadm::{SecretsKey, encryption_anew, encryption_keys};
 use serde::Serialize;
 
-use crate::clients::etcd::KeyValue;
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::NodePlan;
-use crate::plan::render::kubeadm::{SecretsKey, encryption_anew, encryption_keys};
-use crate::reconcile::actions::control_plane::member;
-use crate::reconcile::actions::encryption::{draw, keep, push};
-use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::read_etcd_prefix;
-use crate::reconcile::operations::rotate::{next, refused, written};
-use crate::reconcile::{ReconcileError, wait};
+use crate::actions::control_plane::member;
+use crate::actions::encryption::{draw, keep, push};
+use crate::lookup::{api_server, session};
+use crate::observe::read_etcd_prefix;
+use crate::operations::rotate::{next, refused, written};
+use crate::{ReconcileError, wait};
 
 /// API servers check the file once a minute (`EncryptionConfigFileChangePollDuration`).
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(150);
@@ -83,7 +83,7 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
 
 /// Encrypts the Secrets of a cluster whose API servers can read encrypted Secrets but do not write them yet. This is
 /// how a cluster gets its first key. Returns whether there was anything to do.
-pub(in crate::reconcile) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
+pub(crate) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
     let mut nodes = site.plan.control_plane();
     let Some(node) = nodes.next().filter(|node| !node.secrets.is_none()) else {
         return Ok(false);
@@ -97,7 +97,7 @@ pub(in crate::reconcile) async fn seal(site: &Site) -> Result<bool, ReconcileErr
 
 /// Replaces any existing keys and ciphers with one new key, and returns the number of Secrets. Only for a cluster that
 /// is not in use yet: until all API servers have the key, one may write what another cannot read.
-pub(in crate::reconcile) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
+pub(crate) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
     let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
     let (text, old) = file(site, &any).await?;
     let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);

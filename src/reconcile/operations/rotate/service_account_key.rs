@@ -4,20 +4,20 @@
 
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::site::Site;
+use regent_model::event::chain;
+use regent_model::plan::NodePlan;
 use serde::Serialize;
 
 use super::restart::{PAUSE, RESTART_TIMEOUT, restart_if_stale};
 use super::signing::{self, SigningKey};
 use super::token_lifetime::{self, Lifetime};
 use super::{next, written};
-use crate::clients::kubernetes::Kubernetes;
-use crate::event::chain;
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::actions::control_plane::key_or_certificate;
-use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::{ReconcileError, wait};
+use crate::actions::control_plane::key_or_certificate;
+use crate::lookup::{api_server, session};
+use crate::{ReconcileError, wait};
 
 /// kubeadm's files for the private and the public keys, in the certificate directory.
 const PRIVATE: &str = "sa.key";
@@ -57,7 +57,7 @@ pub async fn rotate_service_account_key(site: &Site) -> Result<Signed, Reconcile
 }
 
 /// Like [`rotate_service_account_key`]. A `token_lifetime` replaces the longest one that is found in the cluster.
-pub(crate) async fn rotate_service_account_key_with(
+pub async fn rotate_service_account_key_with(
     site: &Site,
     token_lifetime: Option<SignedDuration>,
 ) -> Result<Signed, ReconcileError> {

@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use regent_model::sha256::Sha256;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
-
-use crate::sha256::Sha256;
 
 /// The line above each key, which PEM parsers ignore. kubeadm's original key has none.
 const NUMBER: &str = "regent: key ";

@@ -1,16 +1,16 @@
 //! How long service account tokens stay in use after their signing key was replaced.
 
 use jiff::SignedDuration;
+use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_infra::site::Site;
+use regent_model::config::long_duration;
+use regent_model::config::yaml;
+use regent_model::plan::NodePlan;
 use serde_json::Value;
 
-use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::long_duration;
-use crate::config::yaml;
-use crate::infra::site::Site;
-use crate::plan::NodePlan;
-use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
-use crate::reconcile::lookup::session;
-use crate::reconcile::{ReconcileError, Refusal};
+use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::lookup::session;
+use crate::{ReconcileError, Refusal};
 
 /// The minimum wait. The API keeps no record of tokens from the TokenRequest API, and Calico's CNI plugin requests one
 /// for 24 hours.

@@ -1,20 +1,21 @@
 //! The second step of a CA rotation: the nodes switch to the new CAs one at a time.
 
+use regent_clients::kubernetes::Kubernetes;
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::site::Site;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
+
 use super::authorities::{RESTART_KUBELET, key_holders, locked, marker_ca, next_directory};
 use super::pass_failpoint;
 use super::restart::{restart_if_stale, restart_member_if_stale};
-use crate::clients::kubernetes::Kubernetes;
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
-use crate::reconcile::actions::endpoint::FOLLOW;
-use crate::reconcile::actions::load_balancer;
-use crate::reconcile::lookup::{holds, session, silent};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::operations::backup::BACK_UP_SOON;
+use crate::ReconcileError;
+use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
+use crate::actions::endpoint::FOLLOW;
+use crate::actions::load_balancer;
+use crate::lookup::{holds, session, silent};
+use crate::observe::observe_etcd;
+use crate::operations::backup::BACK_UP_SOON;
 
 const INSTALL_NEXT: ScriptFile = script_file!("../../scripts/install-next-cas.sh");
 const TRUST_IN_KUBECONFIGS: ScriptFile = script_file!("../../scripts/trust-ca-in-kubeconfigs.sh");
@@ -24,7 +25,7 @@ const ALSO_RESTARTED: &str = "etcd|kube-controller|kube-scheduler";
 
 /// Makes every reachable node trust the next CAs, which have already issued all certificates. Their directory stays
 /// until every node has switched. Returns the unreachable nodes.
-pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
+pub(crate) async fn trust(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
     let without = silent(site).await?;
     let answer = |node: &&NodePlan| !without.contains(&node.name);
     // etcd goes first, because API servers also read etcd's CA only at startup.

@@ -3,22 +3,23 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
-use crate::config::KubernetesVersion;
-use crate::event::abridged;
-use crate::fan_out::{on_nodes, try_on_nodes};
-use crate::infra::node::{ScriptFile, script_file};
-use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::{addons, etcd_patch, in_place};
-use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::observe_etcd;
-use crate::reconcile::{ReconcileError, Refusal, wait};
-use crate::store::image;
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
+use regent_infra::node::{ScriptFile, script_file};
+use regent_infra::site::Site;
+use regent_model::config::KubernetesVersion;
+use regent_model::event::abridged;
+use regent_model::fan_out::{on_nodes, try_on_nodes};
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image;
+
+use crate::actions::control_plane::ASK;
+use crate::actions::{addons, etcd_patch, in_place};
+use crate::lookup::{api_server, session};
+use crate::observe::observe_etcd;
+use crate::{ReconcileError, Refusal, wait};
 
 /// The refusals of an upgrade to the wanted version. With `removed_apis`, clients of APIs that it removes are accepted.
-pub(in crate::reconcile) async fn obstacles(
+pub(crate) async fn obstacles(
     now: &Site,
     wanted: &Plan,
     removed_apis: bool,
@@ -39,7 +40,7 @@ pub(in crate::reconcile) async fn obstacles(
 
 /// The refusals of an upgrade or a downgrade, from the nodes that answer now. The others are repaired before the
 /// version changes, and then [`obstacles`] checks all of them.
-pub(in crate::reconcile) async fn obstacles_now(
+pub(crate) async fn obstacles_now(
     site: &Site,
     now: &Plan,
     wanted: &Plan,
@@ -294,7 +295,7 @@ mod tests {
             node("oldest", "v1.33.9"),
             node("new", ""),
         ];
-        let wanted = crate::reconcile::operations::upgrade::tests::of;
+        let wanted = crate::operations::upgrade::tests::of;
         assert_eq!(too_old(&nodes, &wanted("1.36.3")), []);
         let told = too_old(&nodes, &wanted("1.37.2"));
         let told: Vec<_> = told.iter().map(ToString::to_string).collect();

@@ -1,11 +1,12 @@
-use crate::infra::provider::DomainState;
-use crate::plan::Plan;
-use crate::reconcile::observe::state::{Api, Kubeconfig, ObservedState};
-use crate::reconcile::planner::fixture::{
+use regent_infra::provider::DomainState;
+use regent_model::plan::Plan;
+
+use crate::observe::state::{Api, Kubeconfig, ObservedState};
+use crate::planner::fixture::{
     actions, all_actions, blank, change, cluster, forget_member, name, no_quorum, plan_with_etcd,
     refusals, silence,
 };
-use crate::reconcile::planner::{after_up, next};
+use crate::planner::{after_up, next};
 
 /// A cluster in which one control-plane node was reset and initialised by hand. Its etcd member is silent.
 fn initialised_by_hand(node: &str) -> (Plan, ObservedState) {

@@ -1,13 +1,14 @@
 //! Tests of the rules that protect etcd's data.
 
-use crate::clients::etcd::Member;
-use crate::infra::provider::DomainState;
-use crate::reconcile::observe::state::{Api, Kubeconfig, ObservedState};
-use crate::reconcile::planner::fixture::{
+use regent_clients::etcd::Member;
+use regent_infra::provider::DomainState;
+
+use crate::observe::state::{Api, Kubeconfig, ObservedState};
+use crate::planner::fixture::{
     actions, all_actions, blank, change, cluster, delete_node, forget_member, name, no_quorum,
     planned, refusals, silence,
 };
-use crate::reconcile::planner::{Action, Next, next, preview, steps};
+use crate::planner::{Action, Next, next, preview, steps};
 
 /// A brief outage and a permanent removal need different quorums.
 #[test]

@@ -1,13 +1,13 @@
 use jiff::{SignedDuration, Timestamp};
+use regent_model::config::{ClusterSpec, Driver};
+use regent_model::plan::Plan;
+use regent_model::plan::derive::{self};
 
-use crate::config::{ClusterSpec, Driver};
-use crate::plan::Plan;
-use crate::plan::derive::{self, ReferencedFiles};
-use crate::reconcile::observe::state::ObservedState;
-use crate::reconcile::planner::fixture::{
+use crate::observe::state::ObservedState;
+use crate::planner::fixture::{
     actions, all_actions, assert_snapshot, blank, change, delete_node, plan_with_etcd, refusals,
 };
-use crate::reconcile::planner::{Next, after_up, next, preview};
+use crate::planner::{Next, after_up, next, preview};
 
 fn healthy(plan: &Plan) -> ObservedState {
     let mut observed = after_up(plan);
@@ -60,7 +60,7 @@ fn an_existing_etcd_is_only_observed() {
         derive::plan(
             &spec,
             Driver::Lxc,
-            ReferencedFiles::etcd_client(certificate),
+            regent_model::fixture::etcd_client(certificate),
         )
     };
     let mut observed = healthy(&plan("1"));

@@ -1,12 +1,11 @@
+use regent_model::config::Endpoint;
+use regent_model::plan::Plan;
+
 use super::*;
-use crate::config::Endpoint;
-use crate::plan::Plan;
-use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::{Api, Inside, ObservedState};
-use crate::reconcile::planner::fixture::{
-    blank, change, cluster, name, no_quorum, plan_with, planned,
-};
-use crate::reconcile::planner::{after_up, next, preview};
+use crate::fingerprint;
+use crate::observe::state::{Api, Inside, ObservedState};
+use crate::planner::fixture::{blank, change, cluster, name, no_quorum, plan_with, planned};
+use crate::planner::{after_up, next, preview};
 
 /// The rounds that shrink a cluster from three control-plane nodes and two workers to two and one.
 fn all_actions(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
@@ -165,7 +164,7 @@ fn the_last_copy_is_not_removed() {
     configured(&mut observed, &wanted);
     blank(&mut observed, "m1");
     let m1 = wanted.control_plane().next().unwrap();
-    let peer = crate::clients::etcd::peer_url(m1.address);
+    let peer = regent_clients::etcd::peer_url(m1.address);
     let members = observed.etcd.members.as_mut().unwrap();
     members.retain(|member| member.peer != peer);
     let Api::Answers(api) = &mut observed.api else {

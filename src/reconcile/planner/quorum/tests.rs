@@ -1,7 +1,5 @@
-use crate::reconcile::planner::fixture::{
-    actions, blank, cluster, name, no_quorum, refusals, silence,
-};
-use crate::reconcile::planner::{Action, preview};
+use crate::planner::fixture::{actions, blank, cluster, name, no_quorum, refusals, silence};
+use crate::planner::{Action, preview};
 
 /// Three of five members are lost. One survivor reports its progress late, or its node does not answer at all.
 #[test]

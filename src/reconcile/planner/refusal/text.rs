@@ -1,7 +1,7 @@
 //! The wording of the planner's refusals.
 
 use super::{QuorumLoss, RefusalKind};
-use crate::reconcile::operations::upgrade;
+use crate::operations::upgrade;
 
 impl RefusalKind<'_> {
     /// The problem that regent observed.

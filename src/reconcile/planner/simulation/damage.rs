@@ -2,12 +2,12 @@
 
 use proptest::prelude::*;
 use proptest::sample::Index;
+use regent_clients::etcd;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, NodeRole};
 
 use super::model::{Data, Machine, Model, has_keys, restorable};
-use crate::clients::etcd;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::observe::state::kubeadm::{KUBELET, whole};
+use crate::observe::state::kubeadm::{KUBELET, whole};
 
 /// A manual change or an accident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) enum Damage {
     /// etcd's directory is removed, and etcd starts again.
     LoseData,
     /// Like `LoseData`, but etcd bootstraps a new cluster. It is not drawn at random: a silent member is then protected
-    /// by a check of its disk ([`etcd_data`](crate::reconcile::actions::etcd_data)), which the model lacks.
+    /// by a check of its disk ([`etcd_data`](crate::actions::etcd_data)), which the model lacks.
     Rebootstrap,
     /// `kubeadm reset` and `kubeadm init` by hand.
     Refound,

@@ -2,15 +2,16 @@
 
 use std::fmt::Write as _;
 
+use regent_clients::etcd;
+use regent_clients::kubernetes::Named;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
+use regent_model::plan::render::kubeadm::sans;
+
 use super::kubeadm::{Stage, member};
 use super::model::{Data, Machine, Model, State, dead, failed};
-use crate::clients::etcd;
-use crate::clients::kubernetes::Named;
-use crate::name::NodeName;
-use crate::plan::NodeRole;
-use crate::plan::render::kubeadm::sans;
-use crate::reconcile::observe::state::kubeadm::KEYS;
-use crate::reconcile::{Action, ReconcileError, fingerprint};
+use crate::observe::state::kubeadm::KEYS;
+use crate::{Action, ReconcileError, fingerprint};
 
 /// The CA of a backup whose cluster the lab does not know.
 const OF_BACKUP: u64 = u64::MAX;

@@ -2,6 +2,8 @@
 
 use proptest::prelude::*;
 use proptest::sample::Index;
+use regent_model::plan::Plan;
+use regent_model::plan::derive::without_server;
 
 use super::damage::Damage;
 use super::model::Model;
@@ -10,12 +12,10 @@ use super::{
     assert_killed_anywhere, assert_killed_anywhere_or_rolled_back, changing, kills, running, up,
     with_hashed_files,
 };
-use crate::plan::Plan;
-use crate::plan::derive::server_tests::{file, planned_after};
-use crate::plan::derive::without_server;
-use crate::reconcile::ReconcileError;
-use crate::reconcile::planner::fixture::{change, name};
-use crate::reconcile::planner::{after_up, next, preview};
+use crate::ReconcileError;
+use crate::plan_tests::servers::{file, planned_after};
+use crate::planner::fixture::{change, name};
+use crate::planner::{after_up, next, preview};
 
 /// The plan for these servers, after the plan `now`. The server N is called sN.
 fn hosts(now: Option<&Plan>, control_plane: &[&str], workers: &[&str]) -> Plan {

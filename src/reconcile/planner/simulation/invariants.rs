@@ -1,8 +1,9 @@
 //! Invariants, checked against the model's true state rather than regent's observations.
 
+use regent_model::name::NodeName;
+
 use super::model::{Machine, Model, State, has_keys, restorable};
-use crate::name::NodeName;
-use crate::reconcile::Action;
+use crate::Action;
 
 impl Model {
     /// Asserts that an action is safe in the true state.

@@ -1,15 +1,16 @@
 //! What kubeadm does to the model, stage by stage.
 
+use regent_clients::etcd::{self, Member};
+use regent_clients::kubernetes::Named;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
+use regent_model::plan::render::kubeadm::sans;
+
 use super::model::{Data, Model, failed};
-use crate::clients::etcd::{self, Member};
-use crate::clients::kubernetes::Named;
-use crate::name::NodeName;
-use crate::plan::NodeRole;
-use crate::plan::render::kubeadm::sans;
-use crate::reconcile::observe::state::kubeadm::{
+use crate::observe::state::kubeadm::{
     DERIVED, ETCD_CLIENT, KEYS, KUBECONFIGS, KUBELET, STATIC_PODS, made_on,
 };
-use crate::reconcile::{Action, ReconcileError};
+use crate::{Action, ReconcileError};
 
 /// One stage of an action. A kill can follow any stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

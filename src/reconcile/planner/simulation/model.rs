@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
+use regent_clients::etcd::{self, Member};
+use regent_clients::kubernetes::Named;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+
 use super::kubeadm::Stage;
-use crate::clients::etcd::{self, Member};
-use crate::clients::kubernetes::Named;
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::reconcile::ReconcileError;
-use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
+use crate::ReconcileError;
+use crate::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
 /// A kill during the action with this number, after this many stages. It hits regent, and with `node` the action's node
 /// too.

@@ -5,12 +5,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use regent_model::sha256::Sha256;
+
 use super::model::{Kill, Model, State, dead};
 use super::{assert_healthy, driven};
-use crate::reconcile::control_loop::{self, Outcome, ReconcileTarget};
-use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
-use crate::reconcile::{Action, ReconcileError};
-use crate::sha256::Sha256;
+use crate::control_loop::{self, Outcome, ReconcileTarget};
+use crate::observe::state::{ObservedState, ReconcileProgress};
+use crate::{Action, ReconcileError};
 
 /// Returns the cached value for a key, or computes it.
 pub(super) fn once<K: Clone + PartialEq, V: Clone>(

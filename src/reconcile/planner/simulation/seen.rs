@@ -1,21 +1,21 @@
 //! Observations of the model.
 
 use jiff::Timestamp;
+use regent_clients::etcd::{MemberList, MemberStatus};
+use regent_clients::kubernetes::{Leaving, Named, NodeStatus};
+use regent_infra::provider::DomainState;
+use regent_model::name::NodeName;
+use regent_model::plan::NodeRole;
+use regent_model::plan::render::kubeadm::sans;
 
 use super::model::{Machine, Model, State, dead, starts_etcd};
-use crate::clients::etcd::{MemberList, MemberStatus};
-use crate::clients::kubernetes::{Leaving, Named, NodeStatus};
-use crate::infra::provider::DomainState;
-use crate::name::NodeName;
-use crate::plan::NodeRole;
-use crate::plan::render::kubeadm::sans;
-use crate::reconcile::control_loop::{Outcome, ReconcileTarget};
-use crate::reconcile::observe::state::{
+use crate::control_loop::{Outcome, ReconcileTarget};
+use crate::observe::state::{
     Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,
     ReconcileProgress,
 };
-use crate::reconcile::observe::{MemberAnswers, merge_answers};
-use crate::reconcile::{Action, Check, ReconcileError};
+use crate::observe::{MemberAnswers, merge_answers};
+use crate::{Action, Check, ReconcileError};
 
 /// Every clock of the model.
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);

@@ -7,7 +7,7 @@ use proptest::sample::{Index, select};
 use super::damage::Damage;
 use super::once::resume;
 use super::{running, sized, sizes};
-use crate::reconcile::ReconcileError;
+use crate::ReconcileError;
 
 const KUBECONFIGS: &[Damage] = &[
     Damage::LoseKubeconfig,

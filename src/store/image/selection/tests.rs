@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
+use regent_model::event::Event;
+use regent_testing::http::Server;
+
 use super::*;
-use crate::event::Event;
-use crate::store::image::parts::packages;
-use crate::store::image::{LockedPackage, Purpose};
-use crate::store::test_server::Server;
-use crate::store::{Mirrors, SnapshotArchive, Sources, Store};
+use crate::image::parts::packages;
+use crate::image::{LockedPackage, Purpose};
+use crate::{Mirrors, SnapshotArchive, Sources, Store};
 
 const PINNED: &str = "1.0-1+b1";
 const CURRENT: &str = "1.0-2";

@@ -7,21 +7,19 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use camino::Utf8Path;
+use regent_model::config::Architecture;
 
 use super::derive::recipe;
 use super::portable::{create_directory, set_mode};
-use crate::config::Architecture;
-use crate::store::image::debian::{DPKG, entries, strip};
-use crate::store::image::{ImageError, Lock, LockedPackage, Purpose};
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Tool, at};
+use crate::image::debian::{DPKG, entries, strip};
+use crate::image::{ImageError, Lock, LockedPackage, Purpose};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Tool, at};
 
 /// The pinned packages of each architecture but amd64.
-pub(in crate::store::image) type ForeignPackages = BTreeMap<Architecture, Vec<LockedPackage>>;
+pub(in crate::image) type ForeignPackages = BTreeMap<Architecture, Vec<LockedPackage>>;
 
 /// The lock file's packages that another architecture needs too: those of the tools, and of kube-proxy's image.
-pub(in crate::store::image) fn wanted_packages(
-    lock: &Lock,
-) -> Result<Vec<&LockedPackage>, ImageError> {
+pub(in crate::image) fn wanted_packages(lock: &Lock) -> Result<Vec<&LockedPackage>, ImageError> {
     let names = recipe()?.packages;
     let is_wanted = |package: &&LockedPackage| {
         names.contains(&package.name) || package.purposes.contains(&Purpose::KubeProxy)
@@ -61,7 +59,7 @@ impl Builder for Extracted {
 }
 
 /// Extracts one package into a directory.
-pub(in crate::store::image) fn extract(package: &Utf8Path, into: &Utf8Path) -> io::Result<()> {
+pub(in crate::image) fn extract(package: &Utf8Path, into: &Utf8Path) -> io::Result<()> {
     let mut dpkg = Command::new(DPKG.program);
     dpkg.arg("--fsys-tarfile").arg(package);
     let output = dpkg.stdin(Stdio::null()).output()?;

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use regent_model::config::{Architecture, KubernetesVersion};
 use serde::Deserialize;
 
 use super::HostPart;
 use super::debian::{Extracted, ForeignPackages, JoinedCertificates};
 use super::image::MARKER;
 use super::portable::{PortableTools, create_directory};
-use crate::config::{Architecture, KubernetesVersion};
-use crate::store::image::debian::entries;
-use crate::store::image::parts::{Layers, archive_name, binaries_for, etcd_recipe, fetch, image};
-use crate::store::image::recipe::{self, ImageRecipe, KubernetesRecipe, ModuleRecipe};
-use crate::store::image::upstream::{PROVENANCE, Release};
-use crate::store::image::{
+use crate::image::debian::entries;
+use crate::image::parts::{Layers, archive_name, binaries_for, etcd_recipe, fetch, image};
+use crate::image::recipe::{self, ImageRecipe, KubernetesRecipe, ModuleRecipe};
+use crate::image::upstream::{PROVENANCE, Release};
+use crate::image::{
     Components, EtcdVersion, ImageError, Lock, LockedPackage, PatchImage, Purpose, UpgradePath,
     build_pins, link_tree,
 };
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding};
+use crate::{Build, BuildError, Builder, Derivation, Encoding};
 
 type Derived = Result<Arc<Derivation>, ImageError>;
 
@@ -41,7 +41,7 @@ pub(super) fn recipe() -> Result<ServerRecipe, ImageError> {
 
 /// The version whose recipe gives a part. A part that suits any version comes from the default one if the cluster's own
 /// is too old, or not pinned.
-pub(in crate::store::image) fn version_for(
+pub(in crate::image) fn version_for(
     part: HostPart,
     version: KubernetesVersion,
     is_upstream: bool,
@@ -60,35 +60,31 @@ pub(in crate::store::image) fn version_for(
 }
 
 /// The etcd release through which an upgrade to `version` may pass.
-pub(in crate::store::image) fn etcd_patch_of(version: KubernetesVersion) -> Option<PatchImage> {
+pub(in crate::image) fn etcd_patch_of(version: KubernetesVersion) -> Option<PatchImage> {
     let path = UpgradePath::to(EtcdVersion::of(version)?)?;
     path.via.map(PatchImage)
 }
 
 /// Everything that decides the content of a cluster's host parts.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::store::image) struct ServerSources<'a> {
-    pub(in crate::store::image) lock: &'a Lock,
-    pub(in crate::store::image) foreign: &'a ForeignPackages,
+pub(in crate::image) struct ServerSources<'a> {
+    pub(in crate::image) lock: &'a Lock,
+    pub(in crate::image) foreign: &'a ForeignPackages,
     /// Upstream's release, or `None` for a build.
-    pub(in crate::store::image) release: Option<&'a Release>,
-    pub(in crate::store::image) version: KubernetesVersion,
+    pub(in crate::image) release: Option<&'a Release>,
+    pub(in crate::image) version: KubernetesVersion,
 }
 
 impl ServerSources<'_> {
     /// The empty directory that stands for the root file system in a cluster without containers.
-    pub(in crate::store::image) fn marker(self) -> Derived {
+    pub(in crate::image) fn marker(self) -> Derived {
         let source = self.release.map_or("", |_| PROVENANCE);
         let name = format!("{source}{MARKER}{}", self.version);
         Ok(Derivation::build(&name, Directory(Vec::new()))?)
     }
 
     /// Derives a part. Builds nothing.
-    pub(in crate::store::image) fn part(
-        self,
-        part: HostPart,
-        architecture: Architecture,
-    ) -> Derived {
+    pub(in crate::image) fn part(self, part: HostPart, architecture: Architecture) -> Derived {
         let version = version_for(part, self.version, self.release.is_some())?;
         let (kubernetes, own) = (recipe::kubernetes(version)?, recipe()?);
         let target = Target {
@@ -134,7 +130,7 @@ impl ServerSources<'_> {
     }
 
     /// Every part that can be derived with the pins at hand.
-    pub(in crate::store::image) fn all(self) -> Vec<Arc<Derivation>> {
+    pub(in crate::image) fn all(self) -> Vec<Arc<Derivation>> {
         let architectures = [Architecture::Amd64, Architecture::Arm64].into_iter();
         let parts = architectures.flat_map(|one| HostPart::ALL.map(|part| self.part(part, one)));
         parts.chain([self.marker()]).flatten().collect()

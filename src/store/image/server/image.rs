@@ -4,26 +4,27 @@
 //! directory, whose name tells the version and the source.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Architecture, KubernetesVersion};
 
 use super::HostPart;
 use super::part::PREFIX;
-use crate::config::{Architecture, KubernetesVersion};
-use crate::store::image::parts::archive_name;
-use crate::store::image::upstream::PROVENANCE;
-use crate::store::image::{ImageError, NodeImage};
+use crate::image::parts::archive_name;
+use crate::image::upstream::PROVENANCE;
+use crate::image::{ImageError, NodeImage};
 
 /// The name of that empty directory, before the version.
 pub(super) const MARKER: &str = "server-node-";
 
 /// Whether a part of this name belongs to host nodes, and not to the image that containers boot.
-pub(crate) fn is_host_part(name: &str) -> bool {
+pub fn is_host_part(name: &str) -> bool {
     let name = name.strip_prefix(PROVENANCE).unwrap_or(name);
     name.starts_with(PREFIX)
 }
 
 impl NodeImage {
     /// Whether it has the Debian root file system that containers and virtual machines boot.
-    pub(crate) fn has_root(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_root(&self) -> bool {
         !self.root.file_name().unwrap_or_default().contains(MARKER)
     }
 
@@ -39,7 +40,8 @@ impl NodeImage {
     }
 
     /// Like [`host_part`](Self::host_part), with an error that says how to get a missing part.
-    pub(crate) fn require_host_part(
+    #[doc(hidden)]
+    pub fn require_host_part(
         &self,
         part: HostPart,
         architecture: Architecture,
@@ -51,7 +53,8 @@ impl NodeImage {
     }
 
     /// The path of a binary that nodes have, such as `kubeadm` or `age`.
-    pub(crate) fn program(
+    #[doc(hidden)]
+    pub fn program(
         &self,
         name: &str,
         architecture: Architecture,
@@ -73,18 +76,16 @@ impl NodeImage {
     }
 
     /// The path of a binary that runs on regent's own machine, such as `kube-apiserver`.
-    pub(crate) fn local_program(&self, name: &str) -> Option<Utf8PathBuf> {
+    #[doc(hidden)]
+    pub fn local_program(&self, name: &str) -> Option<Utf8PathBuf> {
         let built = self.binary(name).map(Utf8Path::to_owned);
         let in_part = || self.program(name, Architecture::Amd64).ok();
         built.or_else(|| in_part().filter(|path| path.exists()))
     }
 
     /// The archive of the container image `reference`.
-    pub(crate) fn archive_for(
-        &self,
-        reference: &str,
-        architecture: Architecture,
-    ) -> Option<Utf8PathBuf> {
+    #[doc(hidden)]
+    pub fn archive_for(&self, reference: &str, architecture: Architecture) -> Option<Utf8PathBuf> {
         let own = self.archive(reference);
         let own = own.filter(|_| architecture == Architecture::Amd64);
         own.map(Utf8Path::to_owned).or_else(|| {
@@ -96,12 +97,14 @@ impl NodeImage {
     }
 
     /// Its version of Kubernetes, with which the name of its root ends.
-    pub(crate) fn version(&self) -> Option<KubernetesVersion> {
+    #[doc(hidden)]
+    pub fn version(&self) -> Option<KubernetesVersion> {
         KubernetesVersion::any(self.root.as_str().rsplit('-').next()?)
     }
 
     /// Adds what `other` has and this image lacks. Both must be of one version and source.
-    pub(crate) fn completed_by(&self, other: &Self) -> Self {
+    #[doc(hidden)]
+    pub fn completed_by(&self, other: &Self) -> Self {
         let frame = match self.has_root() || (self.is_there() && !other.has_root()) {
             true => self,
             false => other,

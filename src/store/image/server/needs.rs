@@ -2,25 +2,27 @@
 
 use std::collections::BTreeSet;
 
+use regent_model::config::{Architecture, Source};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
 use super::HostPart;
-use crate::config::{Architecture, Source};
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::store::image::{EtcdVersion, ImageError, NodeImage, UpgradePath};
+use crate::image::{EtcdVersion, ImageError, NodeImage, UpgradePath};
 
 /// The architecture of the machine that regent runs on.
 const LOCAL: Architecture = Architecture::Amd64;
 
 /// The host parts and images that the store must provide.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Needs {
+#[doc(hidden)]
+pub struct Needs {
     /// Whether the Debian root file system and containerd's directory are needed.
-    pub(crate) root: bool,
-    pub(crate) parts: BTreeSet<(HostPart, Architecture)>,
+    pub root: bool,
+    pub parts: BTreeSet<(HostPart, Architecture)>,
 }
 
 impl Needs {
     /// The parts that `up` needs to bring the cluster from the plan `now`, if it exists, to `wanted`.
-    pub(crate) fn of(wanted: &Plan, now: Option<&Plan>) -> Self {
+    pub fn of(wanted: &Plan, now: Option<&Plan>) -> Self {
         let mut nodes = now.into_iter().chain([wanted]).flat_map(|plan| &plan.nodes);
         let mut needs = Self {
             root: nodes.any(|node| node.kind().has_regent_image()),
@@ -53,7 +55,7 @@ impl Needs {
     }
 
     /// The old version's parts for an upgrade to `wanted`: its kubeadm renders the static pods that are compared.
-    pub(crate) fn before_upgrade(now: &Plan, wanted: &Plan) -> Self {
+    pub fn before_upgrade(now: &Plan, wanted: &Plan) -> Self {
         let mut needs = Self::of(now, Some(now));
         needs.root |= Self::of(wanted, None).root;
         for node in wanted.hosts() {
@@ -64,7 +66,7 @@ impl Needs {
     }
 
     /// Every part that a command may need, for a machine that cannot download or build.
-    pub(crate) fn offline(wanted: &Plan, now: Option<&Plan>) -> Self {
+    pub fn offline(wanted: &Plan, now: Option<&Plan>) -> Self {
         let mut needs = Self::of(wanted, now);
         for node in wanted.hosts() {
             needs.add(node, upgrade_parts(node));
@@ -78,7 +80,7 @@ impl Needs {
     }
 
     /// The `parts` for every host node and adopted node of a running cluster, whose recorded image is `image`.
-    pub(crate) fn for_command(plan: &Plan, image: Option<&NodeImage>, parts: &[HostPart]) -> Self {
+    pub fn for_command(plan: &Plan, image: Option<&NodeImage>, parts: &[HostPart]) -> Self {
         let has_root = image.is_some_and(NodeImage::has_root);
         let boots = plan.nodes.iter().any(|node| node.kind().has_regent_image());
         let mut architectures = BTreeSet::from_iter(plan.hosts().map(|node| node.architecture));
@@ -106,24 +108,25 @@ impl Needs {
     }
 
     /// Returns the needs that `image` does not meet.
-    pub(crate) fn without(mut self, image: &NodeImage) -> Self {
+    pub fn without(mut self, image: &NodeImage) -> Self {
         self.root &= !image.has_root();
         let lacks = |&(part, architecture): &_| image.host_part(part, architecture).is_none();
         self.parts.retain(lacks);
         self
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
         !self.root && self.parts.is_empty()
     }
 
     /// Whether anything of the cluster's own release of Kubernetes is needed.
-    pub(in crate::store::image) fn has_release(&self) -> bool {
+    pub(in crate::image) fn has_release(&self) -> bool {
         self.root || self.parts.iter().any(|(part, _)| !part.suits_any_version())
     }
 
     /// Whether a part is needed that only upstream can supply.
-    pub(in crate::store::image) fn requires_upstream(&self) -> bool {
+    pub(in crate::image) fn requires_upstream(&self) -> bool {
         let runc = (HostPart::Containerd, Architecture::Arm64);
         self.parts.contains(&runc)
     }
@@ -159,7 +162,7 @@ fn may_patch_etcd(now: &Plan, wanted: &Plan) -> bool {
 }
 
 /// Refuses a plan that needs something for arm64 that the store cannot provide from `source`.
-pub(crate) fn check_architectures(plan: &Plan, source: Source) -> Result<(), ImageError> {
+pub fn check_architectures(plan: &Plan, source: Source) -> Result<(), ImageError> {
     let nodes = plan.nodes.iter();
     for node in nodes.filter(|node| node.architecture != LOCAL) {
         let (what, remedy) = if !node.kind().is_host() {

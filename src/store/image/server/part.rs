@@ -1,8 +1,9 @@
 //! The kinds of directory that the store provides for servers, and what each contains.
 
-use crate::config::Architecture;
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::store::image::recipe::{ImageRecipe, KubernetesRecipe};
+use regent_model::config::Architecture;
+use regent_model::plan::{NodePlan, NodeRole, Plan};
+
+use crate::image::recipe::{ImageRecipe, KubernetesRecipe};
 
 /// The start of every host part's name.
 pub(super) const PREFIX: &str = "server-";
@@ -17,7 +18,7 @@ const STATIC_PODS: [&str; 4] = [
 
 /// One directory in the store, for one architecture.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HostPart {
+pub enum HostPart {
     /// kubeadm, kubelet, kubectl and crictl.
     Kubernetes,
     /// containerd, its shim, ctr and a static runc.
@@ -45,7 +46,7 @@ pub(crate) enum HostPart {
 }
 
 impl HostPart {
-    pub(in crate::store::image) const ALL: [Self; 12] = [
+    pub(in crate::image) const ALL: [Self; 12] = [
         Self::Kubernetes,
         Self::Containerd,
         Self::CniPlugins,
@@ -61,7 +62,7 @@ impl HostPart {
     ];
 
     /// The parts that `up` keeps ready for a node, apart from those of an upgrade.
-    pub(crate) fn for_node(plan: &Plan, node: &NodePlan) -> Vec<Self> {
+    pub fn for_node(plan: &Plan, node: &NodePlan) -> Vec<Self> {
         let kind = node.kind();
         let installs = kind.is_host() && kind.is_installed_by_regent();
         let is_control_plane = kind.is_host() && node.role == NodeRole::ControlPlane;
@@ -85,7 +86,7 @@ impl HostPart {
     }
 
     /// Its name among the parts of a node image, such as `server-kubernetes-amd64`.
-    pub(crate) fn name(self, architecture: Architecture) -> String {
+    pub fn name(self, architecture: Architecture) -> String {
         let word = match self {
             Self::Kubernetes => "kubernetes",
             Self::Containerd => "containerd",
@@ -104,7 +105,7 @@ impl HostPart {
     }
 
     /// Its Go binaries, apart from the CNI plugins.
-    pub(in crate::store::image) fn programs(self) -> &'static [&'static str] {
+    pub(in crate::image) fn programs(self) -> &'static [&'static str] {
         match self {
             Self::Kubernetes => &["kubelet", "kubeadm", "kubectl", "crictl"],
             Self::Containerd => &["containerd", "containerd-shim-runc-v2", "ctr", "runc"],
@@ -121,7 +122,7 @@ impl HostPart {
     }
 
     /// Its images among those of a Kubernetes version.
-    pub(in crate::store::image) fn images(
+    pub(in crate::image) fn images(
         self,
         recipe: &KubernetesRecipe,
     ) -> impl Iterator<Item = &ImageRecipe> {

@@ -13,11 +13,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Architecture;
 
 use super::elf;
-use crate::config::Architecture;
-use crate::store::image::embedded;
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, FileError, at};
+use crate::image::embedded;
+use crate::{Build, BuildError, Builder, Derivation, Encoding, FileError, at};
 
 const SCRIPT: &str = "server/tool";
 

@@ -4,16 +4,16 @@ use std::process::Command;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::{Architecture, Install, KubernetesVersion, MachineSpec, Source};
+use regent_model::event::Events;
+use regent_model::fixture::planned;
+use regent_model::plan::{NodeRole, Plan};
 
 use super::debian::ForeignPackages;
 use super::portable::PortableTools;
 use super::*;
-use crate::config::{Architecture, Install, KubernetesVersion, MachineSpec, Source};
-use crate::event::Events;
-use crate::plan::derive::tests::planned;
-use crate::plan::{NodeRole, Plan};
-use crate::store::image::{Lock, NodeImage};
-use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Store};
+use crate::image::{Lock, NodeImage};
+use crate::{Build, BuildError, Builder, Derivation, Encoding, Store};
 
 /// One control-plane node and one worker, both host nodes.
 fn hosts() -> Plan {
@@ -121,7 +121,7 @@ fn the_recipe_names_only_locked_packages_and_built_in_modules() {
     for name in derive::recipe().unwrap().packages {
         assert!(lock.packages.iter().any(|it| it.name == name), "{name}");
     }
-    let module = crate::store::image::embedded::directory("go/cri-tools-1.37.0");
+    let module = crate::image::embedded::directory("go/cri-tools-1.37.0");
     assert_eq!(module.len(), 2);
 }
 
@@ -191,7 +191,7 @@ fn a_tool_runs_under_its_own_name_with_its_own_libraries() {
         };
         store.realise(&Derivation::build("tools", tools).unwrap(), &Events::none())
     };
-    let error = crate::event::chain(&realise("absent").unwrap_err());
+    let error = regent_model::event::chain(&realise("absent").unwrap_err());
     assert!(error.contains("absent is missing"), "{error}");
 
     // The copy is made by another process: a file that this one has written may still be open in a forked child.

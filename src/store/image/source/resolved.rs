@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use regent_model::config::{Driver, KubernetesVersion, SourceSettings};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
 
 use super::Request;
-use crate::config::{Driver, KubernetesVersion, SourceSettings};
-use crate::event::Events;
-use crate::plan::Plan;
-use crate::store::image::addons::{AddonImage, addon_images, all_addon_images, realise_addons};
-use crate::store::image::parts::{Parts, etcd_image, parts, parts_from};
-use crate::store::image::server::ServerSources;
-use crate::store::image::upstream::{Release, Upstream};
-use crate::store::image::{
+use crate::image::addons::{AddonImage, addon_images, all_addon_images, realise_addons};
+use crate::image::parts::{Parts, etcd_image, parts, parts_from};
+use crate::image::server::ServerSources;
+use crate::image::upstream::{Release, Upstream};
+use crate::image::{
     ImageError, Lock, NodeImage, PatchImage, Pins, Selector, build_pins, node_image, recipe,
 };
-use crate::store::{Derivation, Store, StorePath};
+use crate::{Derivation, Store, StorePath};
 
 /// A request whose source is decided.
 #[derive(Debug)]
-pub(crate) struct Resolved {
+pub struct Resolved {
     pub(super) request: Request,
     /// Upstream's release, or `None` for a build.
     pub(super) release: Option<Release>,
@@ -28,7 +28,7 @@ pub(crate) struct Resolved {
 
 impl Resolved {
     /// Whether regent compiles Kubernetes itself.
-    pub(crate) fn is_build(&self) -> bool {
+    pub fn is_build(&self) -> bool {
         self.release.is_none()
     }
 
@@ -65,7 +65,7 @@ impl Resolved {
     }
 
     /// Returns everything that a plan's cluster needs from the store: the node image and the add-ons' images.
-    pub(crate) fn derivations(
+    pub fn derivations(
         &self,
         lock: &Lock,
         plan: &Plan,
@@ -86,10 +86,7 @@ impl Resolved {
     }
 
     /// Downloads or builds the images of a plan's add-ons. Returns the archive of each, by its name on a node.
-    pub(crate) fn realise_addons(
-        &self,
-        plan: &Plan,
-    ) -> Result<BTreeMap<String, Utf8PathBuf>, ImageError> {
+    pub fn realise_addons(&self, plan: &Plan) -> Result<BTreeMap<String, Utf8PathBuf>, ImageError> {
         let Request { store, events, .. } = &self.request;
         if self.release.is_none() {
             return realise_addons(store, plan, events);
@@ -187,7 +184,7 @@ fn pinned_release() -> Result<Release, ImageError> {
 }
 
 /// Returns the store path name of an intermediate etcd image from upstream, if the lock file pins it.
-pub(in crate::store::image) fn pinned_patch(
+pub(in crate::image) fn pinned_patch(
     lock: &Lock,
     patch: PatchImage,
 ) -> Result<Option<String>, ImageError> {
@@ -198,7 +195,7 @@ pub(in crate::store::image) fn pinned_patch(
 }
 
 /// Returns the store paths of every image from upstream and every host part that the lock file pins, with their inputs.
-pub(crate) fn pinned_paths(lock: &Lock) -> Result<Vec<StorePath>, ImageError> {
+pub fn pinned_paths(lock: &Lock) -> Result<Vec<StorePath>, ImageError> {
     let (release, mut tops) = (pinned_release()?, Vec::new());
     let foreign = &Pins::current()?.packages;
     let released = release.pins.versions().map(|it| (it, Some(&release)));

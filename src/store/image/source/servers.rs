@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
+use regent_model::config::{Architecture, Source};
+
 use super::{Request, Resolved};
-use crate::config::{Architecture, Source};
-use crate::store::image::resolve::resolve_foreign;
-use crate::store::image::server::{HostPart, Needs, ServerSources, wanted_packages};
-use crate::store::image::{ImageError, Lock, NodeImage, Pins, Selector};
-use crate::store::{Derivation, Store};
+use crate::image::resolve::resolve_foreign;
+use crate::image::server::{HostPart, Needs, ServerSources, wanted_packages};
+use crate::image::{ImageError, Lock, NodeImage, Pins, Selector};
+use crate::{Derivation, Store};
 
 impl Request {
     /// Changes what the request realises.
-    pub(crate) fn needing(self, needs: Needs) -> Self {
+    pub fn needing(self, needs: Needs) -> Self {
         Self { needs, ..self }
     }
 
     /// Returns `image` with the needed parts that it lacks, from its own source. Without an image, realises them all.
-    pub(crate) fn complete(self, image: Option<NodeImage>) -> Result<NodeImage, ImageError> {
+    pub fn complete(self, image: Option<NodeImage>) -> Result<NodeImage, ImageError> {
         // Nothing on a host node refers to the store, so its parts follow the wanted source at once.
         let is_wanted = |image: &NodeImage| {
             [Source::Auto, image.source()].contains(&self.wanted)

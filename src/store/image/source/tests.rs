@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use regent_model::event::Event;
+use regent_model::fixture::planned;
+use regent_testing::http::{Reply, Server};
 use serde_json::json;
 
 use super::*;
-use crate::event::Event;
-use crate::plan::derive::tests::planned;
-use crate::store::image::stub::Stub;
-use crate::store::image::{Lock, PatchImage, recipe};
-use crate::store::oci::{Descriptor, Digest};
-use crate::store::test_server::{Reply, Server};
-use crate::store::{Derivation, Sha256, Tree};
+use crate::image::stub::Stub;
+use crate::image::{Lock, PatchImage, recipe};
+use crate::oci::{Descriptor, Digest};
+use crate::{Derivation, Sha256, Tree};
 
 const LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";

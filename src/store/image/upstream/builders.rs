@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use camino::Utf8Path;
 use flate2::bufread::MultiGzDecoder;
+use regent_model::config::Architecture;
 
 use super::layout::Asset;
 use super::{SIZE_LIMIT, Upstream};
-use crate::config::Architecture;
-use crate::store::download::{finish, partial};
-use crate::store::image::parts::encode_architecture;
-use crate::store::oci::{Digest, Manifest, Reference};
-use crate::store::{
+use crate::download::{finish, partial};
+use crate::image::parts::encode_architecture;
+use crate::oci::{Digest, Manifest, Reference};
+use crate::{
     Build, BuildError, Builder, Derivation, DownloadError, Encoding, Lane, Sha256, at, remove,
 };
 

@@ -1,7 +1,8 @@
 //! The URL layouts and checksum formats of upstream's releases. `docs/reference/sources.md` cites their sources.
 
-use crate::config::{Architecture, KubernetesVersion};
-use crate::store::Sha256;
+use regent_model::config::{Architecture, KubernetesVersion};
+
+use crate::Sha256;
 
 /// A download site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use std::thread;
 
 use camino::Utf8Path;
+use regent_model::config::{Architecture, KubernetesVersion};
 use serde::{Deserialize, Serialize};
 
 use super::Upstream;
 use super::builders::{ImageProgram, Program, Programs, Provenance, ReleasedFile, ReleasedImage};
 use super::layout::{self, Asset};
-use crate::config::{Architecture, KubernetesVersion};
-use crate::store::image::node_image::ImageError;
-use crate::store::image::node_root::CNI_PLUGINS;
-use crate::store::image::parts::archive_name;
-use crate::store::image::recipe::{self, KubernetesRecipe};
-use crate::store::oci::{Digest, Reference};
-use crate::store::{Derivation, DownloadError, Sha256, StoreError};
+use crate::image::node_image::ImageError;
+use crate::image::node_root::CNI_PLUGINS;
+use crate::image::parts::archive_name;
+use crate::image::recipe::{self, KubernetesRecipe};
+use crate::oci::{Digest, Reference};
+use crate::{Derivation, DownloadError, Sha256, StoreError};
 
 /// The start of the name of the part that lists a node image's pins. Only an image from upstream has it.
-pub(in crate::store::image) const PROVENANCE: &str = "upstream-";
+pub(in crate::image) const PROVENANCE: &str = "upstream-";
 
 /// The registry of kubeadm's images. A node's other images are regent's own.
 const REGISTRY: &str = "registry.k8s.io/";
@@ -53,12 +53,12 @@ impl UpstreamPins {
     }
 
     /// Reads the [`PROVENANCE`] part of a node image.
-    pub(in crate::store::image) fn read(path: &Utf8Path) -> Option<Self> {
+    pub(in crate::image) fn read(path: &Utf8Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(path).ok()?).ok()
     }
 
     /// Adds the pins of `other` that are missing here.
-    pub(in crate::store::image) fn complete(&mut self, other: &Self) {
+    pub(in crate::image) fn complete(&mut self, other: &Self) {
         for (key, sha256) in &other.files {
             self.files.entry(key.clone()).or_insert(*sha256);
         }
@@ -76,10 +76,10 @@ impl UpstreamPins {
 
 /// The parts of a node image that upstream supplies in place of builds.
 #[derive(Debug, Default)]
-pub(in crate::store::image) struct Supplied {
-    pub(in crate::store::image) binaries: BTreeMap<String, Arc<Derivation>>,
+pub(in crate::image) struct Supplied {
+    pub(in crate::image) binaries: BTreeMap<String, Arc<Derivation>>,
     /// The container images, by name and tag.
-    pub(in crate::store::image) images: BTreeMap<String, Arc<Derivation>>,
+    pub(in crate::image) images: BTreeMap<String, Arc<Derivation>>,
 }
 
 /// The versions of the projects that make up a node.
@@ -133,20 +133,20 @@ impl Projects {
 
 /// Upstream's files and images at their pinned hashes.
 #[derive(Debug, Clone)]
-pub(in crate::store::image) struct Release {
+pub(in crate::image) struct Release {
     upstream: Arc<Upstream>,
-    pub(in crate::store::image) pins: UpstreamPins,
+    pub(in crate::image) pins: UpstreamPins,
 }
 
 impl Release {
-    pub(in crate::store::image) fn new(upstream: Upstream, pins: UpstreamPins) -> Self {
+    pub(in crate::image) fn new(upstream: Upstream, pins: UpstreamPins) -> Self {
         let upstream = Arc::new(upstream);
         Self { upstream, pins }
     }
 
     /// Pins kubeadm, and so finds out whether the release exists. `from` is asked for what is not pinned yet, here and
     /// in the other `pin_` methods.
-    pub(in crate::store::image) fn pin_kubeadm(
+    pub(in crate::image) fn pin_kubeadm(
         &mut self,
         from: Option<&Upstream>,
         version: KubernetesVersion,
@@ -161,7 +161,7 @@ impl Release {
     }
 
     /// Pins everything that a node needs.
-    pub(in crate::store::image) fn pin_node(
+    pub(in crate::image) fn pin_node(
         &mut self,
         from: Option<&Upstream>,
         version: KubernetesVersion,
@@ -170,7 +170,7 @@ impl Release {
         self.pin(from, &projects.assets(), &projects.images)
     }
 
-    pub(in crate::store::image) fn pin_etcd(
+    pub(in crate::image) fn pin_etcd(
         &mut self,
         from: Option<&Upstream>,
         release: &str,
@@ -178,7 +178,7 @@ impl Release {
         self.pin(from, &[Asset::etcd(release)], &[])
     }
 
-    pub(in crate::store::image) fn pin_images(
+    pub(in crate::image) fn pin_images(
         &mut self,
         from: Option<&Upstream>,
         names: &[String],
@@ -235,7 +235,7 @@ impl Release {
     }
 
     /// Returns upstream's parts of a node, and changes `recipe` to use them and to build only the rest.
-    pub(in crate::store::image) fn supply(
+    pub(in crate::image) fn supply(
         &self,
         version: KubernetesVersion,
         recipe: &mut KubernetesRecipe,
@@ -283,7 +283,7 @@ impl Release {
     }
 
     /// Returns the binaries of an etcd release.
-    pub(in crate::store::image) fn etcd(&self, release: &str) -> Result<Supplied, ImageError> {
+    pub(in crate::image) fn etcd(&self, release: &str) -> Result<Supplied, ImageError> {
         Ok(Supplied {
             binaries: self.programs(Asset::etcd(release), release, &ETCD)?,
             images: BTreeMap::new(),
@@ -295,7 +295,7 @@ impl Release {
     }
 
     /// Returns the archive of the image `name`, which nodes import as `alias`.
-    pub(in crate::store::image) fn image_as(
+    pub(in crate::image) fn image_as(
         &self,
         name: &str,
         alias: &str,

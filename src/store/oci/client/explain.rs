@@ -2,10 +2,10 @@
 
 use oci_client::errors::{DigestError, OciDistributionError as LibraryError, OciErrorCode};
 use oci_client::secrets::RegistryAuth;
+use regent_model::event::{chain, plain};
 
 use super::{Failed, Repository, root_cause};
-use crate::event::{chain, plain};
-use crate::store::oci::OciError;
+use crate::oci::OciError;
 
 impl Repository {
     pub(super) fn explain(&self, failed: Failed, what: &str) -> OciError {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{path, pause};
-use crate::verify::checks::command::{Commands, MAX_OUTPUT};
+use crate::checks::command::{Commands, MAX_OUTPUT};
 
 fn shell(script: &str) -> Vec<String> {
     ["sh", "-c", script].map(str::to_owned).into()
@@ -79,7 +79,7 @@ async fn commands_end_with_a_killed_regent() {
         return drop(commands.run(&words, &[], limit, MAX_OUTPUT).await);
     }
     let directory = tempfile::tempdir().unwrap();
-    let test = "verify::checks::tests::commands::commands_end_with_a_killed_regent";
+    let test = "checks::tests::commands::commands_end_with_a_killed_regent";
     let mut regent = tokio::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
         .env(AS_REGENT, directory.path())

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
+use regent_infra::node::{KeyPair, Node};
+use regent_model::event::Events;
+use regent_model::fixture::planned;
+use regent_testing::sshd::Sshd;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -13,14 +17,10 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::event::Events;
-use crate::infra::node::sshd::Sshd;
-use crate::infra::node::{KeyPair, Node};
-use crate::plan::derive::tests::planned;
-use crate::verify::checks::route::Stream;
-use crate::verify::checks::{Checks, Running, Surroundings};
-use crate::verify::clock::Clock;
-use crate::verify::observe::Recorder;
+use crate::checks::route::Stream;
+use crate::checks::{Checks, Running, Surroundings};
+use crate::clock::Clock;
+use crate::observe::Recorder;
 
 /// The names that the DNS server knows. All have the address 127.0.0.1.
 const NAMES: [&str; 2] = [
@@ -67,7 +67,7 @@ impl Cluster {
             let commands = Arc::new(watch::channel(0).0);
             let sshd = Sshd::serve(
                 listener,
-                &host,
+                &host.private,
                 &client.public,
                 Arc::new(|_| None),
                 commands,

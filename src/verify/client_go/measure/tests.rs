@@ -1,6 +1,6 @@
 use super::*;
-use crate::verify::client_go::fixture::{RECONNECTED, S, edit, stall, with_client_go};
-use crate::verify::fixture::{FAULT, evidence};
+use crate::client_go::fixture::{RECONNECTED, S, edit, stall, with_client_go};
+use crate::fixture::{FAULT, evidence};
 
 fn moved_to(figure: &ClientGoFigure) -> Option<&str> {
     figure.moved_to.as_ref().map(NodeName::as_str)

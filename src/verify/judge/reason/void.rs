@@ -3,14 +3,15 @@
 use std::fmt;
 use std::time::Duration;
 
+use regent_model::name::NodeName;
+
 use super::{BadPodRequests, Offset};
-use crate::name::NodeName;
-use crate::verify::in_cluster_probes::Dependency;
-use crate::verify::sample::Probe;
+use crate::in_cluster_probes::Dependency;
+use crate::sample::Probe;
 
 /// Why a run proves nothing.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::verify) enum Void {
+pub(crate) enum Void {
     /// A health check that failed before the fault.
     Unhealthy(String),
     BadBaseline {

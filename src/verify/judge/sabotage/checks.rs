@@ -5,10 +5,10 @@ use std::time::Duration;
 use camino::Utf8Path;
 
 use super::each;
-use crate::verify::checks::Line;
-use crate::verify::checks::fixture::{FIRST_RECORD, add, failing};
-use crate::verify::fixture::evidence;
-use crate::verify::{
+use crate::checks::Line;
+use crate::checks::fixture::{FIRST_RECORD, add, failing};
+use crate::fixture::evidence;
+use crate::{
     Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Seen, Verdict, brief, compare,
     compared_with_checks, evaluate, is_bearable, judge, report, series,
 };

@@ -1,8 +1,8 @@
 //! Sabotage of the client-go probe's measurements.
 
 use super::*;
-use crate::verify::client_go::fixture::{edit, stall, with_client_go};
-use crate::verify::client_go::{Record, What};
+use crate::client_go::fixture::{edit, stall, with_client_go};
+use crate::client_go::{Record, What};
 
 /// The good run with budgets that it meets.
 fn with_budgets() -> Evidence {
@@ -124,9 +124,9 @@ fn client_go_budgets_reach_junit_and_survive_the_files() {
     let directory = tempfile::tempdir().unwrap();
     let directory = camino::Utf8Path::from_path(directory.path()).unwrap();
     evidence.write(directory).unwrap();
-    let verdict = crate::verify::evaluate(directory).unwrap();
+    let verdict = crate::evaluate(directory).unwrap();
     assert_eq!(verdict, judge(&evidence));
-    crate::verify::report::write(&evidence, &verdict, directory).unwrap();
+    crate::report::write(&evidence, &verdict, directory).unwrap();
     let junit = std::fs::read_to_string(directory.join("junit.xml")).unwrap();
     assert!(
         junit.contains("name=\"failover of an informer\""),

@@ -1,7 +1,7 @@
 //! Sabotage of the guarantees about data.
 
 use super::*;
-use crate::verify::history::{Answer, Ask, How};
+use crate::history::{Answer, Ask, How};
 
 #[test]
 fn data_that_is_not_as_etcd_promised() {

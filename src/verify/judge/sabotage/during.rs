@@ -1,8 +1,8 @@
 //! Sabotage of runs that inject a fault during a command.
 
 use super::*;
-use crate::verify::OperationRecord;
-use crate::verify::summary::summary;
+use crate::OperationRecord;
+use crate::summary::summary;
 
 /// A run in which `regent replace w2` started a second before the fault, with the exit status of each attempt.
 fn replaces(evidence: &mut Evidence, statuses: &[i32]) {
@@ -68,7 +68,7 @@ fn a_command_that_the_fault_struck_has_to_end_well_in_the_end() {
             "it was over before",
             |evidence| {
                 replaces(evidence, &[0]);
-                evidence.run.proofs.push(crate::verify::Proof {
+                evidence.run.proofs.push(crate::Proof {
                     what: "`regent replace w2` was under way as the fault struck".to_owned(),
                     holds: false,
                 });

@@ -1,9 +1,10 @@
 //! Sabotage of runs that judge a command instead of a fault.
 
+use regent_model::config::{Budgets, Tuning};
+
 use super::*;
-use crate::config::{Budgets, Tuning};
-use crate::verify::OperationRecord;
-use crate::verify::budget::limits_of_operation;
+use crate::OperationRecord;
+use crate::budget::limits_of_operation;
 
 fn limits(budget: Duration) -> BTreeMap<Budget, u64> {
     limits_of_operation(&Budgets::of(Tuning::Fast), budget)

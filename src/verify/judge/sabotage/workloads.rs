@@ -1,10 +1,10 @@
 //! Sabotage of the user's workloads: it changes the verdict only where a budget is set.
 
-use crate::verify::evidence::{Evidence, EvidenceError};
-use crate::verify::judge::{ReasonKind, judge};
-use crate::verify::matrix::{Grade, Seen};
-use crate::verify::verdict::Ruling;
-use crate::verify::workload_impact::fixture::{
+use crate::evidence::{Evidence, EvidenceError};
+use crate::judge::{ReasonKind, judge};
+use crate::matrix::{Grade, Seen};
+use crate::verdict::Ruling;
+use crate::workload_impact::fixture::{
     affected, forget_from, lose_api, lose_api_server, out_unobserved, refuse_slices,
 };
 

@@ -1,11 +1,11 @@
 //! The extra samples around a fault.
 
-use crate::verify::clock::Moment;
-use crate::verify::evidence::Evidence;
-use crate::verify::fixture::{FAULT, evidence};
-use crate::verify::judge::judge;
-use crate::verify::sample::{Outcome, Probe, Sample};
-use crate::verify::verdict::Ruling;
+use crate::clock::Moment;
+use crate::evidence::Evidence;
+use crate::fixture::{FAULT, evidence};
+use crate::judge::judge;
+use crate::sample::{Outcome, Probe, Sample};
+use crate::verdict::Ruling;
 
 /// A run at 5 samples per second whose reads fail for `outage_ms` after the fault, with a burst of `burst_ms`.
 fn run(outage_ms: u64, burst_ms: u64) -> Evidence {

@@ -1,8 +1,8 @@
 //! Tests of the exact measurements, where a budget would not reveal a wrong value.
 
 use super::*;
-use crate::verify::outage::Latency;
-use crate::verify::verdict::{HealingReport, ProbeReport};
+use crate::outage::Latency;
+use crate::verdict::{HealingReport, ProbeReport};
 
 #[test]
 fn the_figures_of_the_good_run() {

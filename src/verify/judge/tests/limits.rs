@@ -1,8 +1,9 @@
 //! Tests of the exact thresholds.
 
-use super::*;
-use crate::verify::judge::void::{low_load, stalled};
 use regent_load::Load;
+
+use super::*;
+use crate::judge::void::{low_load, stalled};
 
 const LOAD: Load = Load {
     rate_hz: 20,

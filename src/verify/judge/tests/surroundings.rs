@@ -1,7 +1,7 @@
 //! Tests of the reasons that node events produce.
 
 use super::*;
-use crate::verify::judge::surroundings::interference;
+use crate::judge::surroundings::interference;
 
 /// The good run with only these events, at milliseconds from the fault.
 fn seen(events: &[(i64, Occurrence)]) -> Evidence {

@@ -1,15 +1,15 @@
 use super::*;
-use crate::verify::evidence::{Evidence, Workload};
-use crate::verify::fixture::{FAULT, HEAL, evidence};
-use crate::verify::history::How;
-use crate::verify::in_cluster_probes::Dependency;
-use crate::verify::judge::judge;
-use crate::verify::matrix::{DEFAULT, Figures, Matrix, TWINS};
-use crate::verify::observation::{Observation, Occurrence};
-use crate::verify::operation::OperationRecord;
-use crate::verify::report::compare;
-use crate::verify::sample::{Outcome, Probe};
-use crate::verify::summary::headline;
+use crate::evidence::{Evidence, Workload};
+use crate::fixture::{FAULT, HEAL, evidence};
+use crate::history::How;
+use crate::in_cluster_probes::Dependency;
+use crate::judge::judge;
+use crate::matrix::{DEFAULT, Figures, Matrix, TWINS};
+use crate::observation::{Observation, Occurrence};
+use crate::operation::OperationRecord;
+use crate::report::compare;
+use crate::sample::{Outcome, Probe};
+use crate::summary::headline;
 
 /// An exceeded budget is an outage of the measured length. A lost write is worse than any outage.
 #[test]

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use k8s_openapi::api::core::v1::{Pod, Service};
 
 use super::{Risk, RiskKind};
-use crate::clients::kubernetes::VERIFICATION;
-use crate::clients::kubernetes::inventory::selectors::{Labels, has_all};
-use crate::clients::kubernetes::inventory::{Inventory, Template, is_ready, qualified};
-use crate::clients::kubernetes::placement::running_on;
+use crate::kubernetes::VERIFICATION;
+use crate::kubernetes::inventory::selectors::{Labels, has_all};
+use crate::kubernetes::inventory::{Inventory, Template, is_ready, qualified};
+use crate::kubernetes::placement::running_on;
 
 /// A Ready pod and its node.
 type Placed<'a> = (&'a Pod, &'a str);

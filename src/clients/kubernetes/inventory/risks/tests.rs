@@ -1,7 +1,7 @@
 use serde_json::{Value, from_value, json};
 
 use super::*;
-use crate::clients::kubernetes::inventory::tests::{inventory, pod};
+use crate::kubernetes::inventory::tests::{inventory, pod};
 
 /// A Deployment in `shop` with a Ready pod on each of these nodes. The pods have the labels `app=NAME` and `tier=front`.
 fn deployment(name: &str, nodes: &[&str]) -> Vec<Value> {

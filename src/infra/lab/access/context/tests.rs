@@ -2,10 +2,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::sync::{Arc, Mutex};
 
+use regent_testing::authority::Authority;
+use regent_testing::skipped;
+
 use super::*;
-use crate::clients::kubernetes::authority::Authority;
-use crate::infra::lab::tests::scratch;
-use crate::skipped;
+use crate::lab::fixture::scratch;
 
 const NOBODY: User = User(65534);
 

@@ -1,22 +1,23 @@
 //! What an installation needs to know about its node and cluster.
 
+use regent_model::name::NodeName;
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::{HostPart, NodeImage};
+
 use super::SCRIPT;
-use crate::infra::node::{NodeFile, quoted};
-use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
-use crate::store::image::{HostPart, NodeImage};
+use crate::node::{NodeFile, quoted};
 
 /// The settings that a new host node gets in addition to its plan, such as the packages of its peers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HostSettings {
+pub struct HostSettings {
     /// Files that are written first, such as the definition and key of a package repository.
-    pub(crate) files: Vec<NodeFile>,
+    pub files: Vec<NodeFile>,
     /// Packages to install, as the server's package manager names them. The store supplies what they lack.
-    pub(crate) packages: Vec<String>,
+    pub packages: Vec<String>,
     /// The pause image for a containerd that regent installs. The default is kubeadm's.
     pub(crate) sandbox_image: Option<String>,
     /// Whether the cluster has images of its own, so that the node gets none from the store.
-    pub(crate) own_images: bool,
+    pub own_images: bool,
 }
 
 /// Everything that makes a server a host node.
@@ -28,13 +29,15 @@ pub struct Installation {
     pub(super) parts: Vec<HostPart>,
     pub(super) settings: HostSettings,
     /// Whether the node imports its images in the background, once it is configured.
-    pub(crate) defers_images: bool,
+    #[doc(hidden)]
+    pub defers_images: bool,
     /// Called with the name of each step that is done.
     pub(super) after_step: fn(&NodeName, &str),
 }
 
 impl Installation {
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         (plan, node): (&Plan, &NodePlan),
         image: &NodeImage,
         settings: HostSettings,
@@ -58,7 +61,7 @@ impl Installation {
 }
 
 /// Returns the script that prints a server's facts for the checks before an installation, one `key=value` per line.
-pub(crate) fn inspection(plan: &Plan) -> String {
+pub fn inspection(plan: &Plan) -> String {
     let variables = variables(plan, &HostSettings::default());
     format!(": inspect the server\n{variables}set -- inspect\n{SCRIPT}")
 }

@@ -1,10 +1,11 @@
 use std::fs;
 use std::process::{Command, Output};
 
+use regent_model::fixture::planned;
+use regent_testing::skipped;
+
 use super::installation::variables;
 use super::*;
-use crate::plan::derive::tests::planned;
-use crate::skipped;
 
 /// A directory that stands in for a server.
 struct Server(tempfile::TempDir);
@@ -428,7 +429,7 @@ fn the_settings_are_as_reviewed() {
 /// Shell files cannot use the constants.
 #[test]
 fn every_path_has_the_tools_directory_last() {
-    use crate::config::layout::SERVICE_PATH;
+    use regent_model::config::layout::SERVICE_PATH;
     assert!(SERVICE_PATH.ends_with(&format!(":{TOOLS_ROOT}/bin")));
     assert!(SERVICE_PATH.ends_with(TOOLS_DIR));
     assert!(SCRIPT.contains(&format!("SERVICE_PATH={SERVICE_PATH}\n")));
@@ -437,7 +438,7 @@ fn every_path_has_the_tools_directory_last() {
 }
 
 fn snapshot(name: &str, text: &str) {
-    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots");
+    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots");
     insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
         insta::assert_snapshot!(name, text);
     });

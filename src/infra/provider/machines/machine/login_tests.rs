@@ -7,14 +7,14 @@ use std::os::unix::net::UnixListener;
 use std::process::Command;
 
 use camino::Utf8PathBuf;
+use regent_model::config::Destination;
+use regent_model::event::chain;
+use regent_model::program;
 
 use super::*;
-use crate::config::Destination;
-use crate::event::chain;
-use crate::infra::lab::test_server::TestServer;
-use crate::infra::node::{Node, NodeFile};
-use crate::infra::server_checks;
-use crate::program;
+use crate::lab::test_server::TestServer;
+use crate::node::{Node, NodeFile};
+use crate::server_checks;
 
 /// Many lines, escape codes, a NUL, a line that looks like an SSH server's, and no final newline, on both streams.
 const NOISE: &str = r"seq 1500
@@ -103,7 +103,7 @@ impl Setup {
         let [preamble, key, known] =
             ["preamble", "inner", "inner_hosts"].map(|name| self.server.path(name));
         fs::write(&preamble, &transport.preamble).unwrap();
-        crate::file::write_whole(&key, client.private.as_bytes(), 0o600).unwrap();
+        regent_model::file::write_whole(&key, client.private.as_bytes(), 0o600).unwrap();
         fs::write(&known, format!("inner {}\n", host.public)).unwrap();
         let proxy = transport.proxy_command(Some(&preamble)).replace('%', "%%");
         let mut ssh = Command::new("timeout");

@@ -2,11 +2,13 @@ use std::fs;
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 
+use regent_store as store;
+use regent_testing::skipped;
+
 use super::*;
-use crate::infra::node::NodeFile;
-use crate::infra::provider::Boot;
-use crate::infra::provider::machines::pack::pack;
-use crate::{skipped, store};
+use crate::node::NodeFile;
+use crate::provider::Boot;
+use crate::provider::machines::pack::pack;
 
 /// The content of an image's file. It exceeds a pipe's buffer, so the receiver has started to unpack when the write
 /// returns.

@@ -3,10 +3,10 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::os;
+use regent_model::program;
 
 use super::{ACTIVATE, STAGE, TRY, startup_error};
-use crate::infra::os;
-use crate::program;
 
 const PROGRAMS: [&str; 3] = ["kubeadm", "kubectl", "kubelet"];
 
@@ -37,7 +37,7 @@ impl Server {
 
     fn install(&self, directory: &str, version: &str) {
         let directory = self.root.join(directory);
-        program::make(&PROGRAMS.map(|it| (directory.join(it), version.to_owned())));
+        regent_testing::write_scripts(&PROGRAMS.map(|it| (directory.join(it), version.to_owned())));
     }
 
     fn upgrade_to(&self, version: &str) {
@@ -82,7 +82,7 @@ fn packages_are_held_and_not_diverted() {
     };
     let query = "#!/bin/sh\ncase $1 in --search) echo \"${2##*/}: $2\" ;; *) echo \"$4=1.36.3-1.1\" ;; esac\n";
     let query = (server.root.join("bin/dpkg-query"), query.to_owned());
-    program::make(&[logs("apt-mark"), logs("dpkg-divert"), query]);
+    regent_testing::write_scripts(&[logs("apt-mark"), logs("dpkg-divert"), query]);
     server.upgrade_to("new");
     let log = fs::read_to_string(server.root.join("log")).unwrap();
     for program in PROGRAMS {

@@ -1,10 +1,9 @@
 //! `about.json`, the description inside a backup.
 
+use regent_model::file::format::{Format, VersionField};
+use regent_model::name::{ClusterName, NodeName};
+use regent_model::plan::Layout;
 use serde::{Deserialize, Deserializer, Serialize};
-
-use crate::file::format::{Format, VersionField};
-use crate::name::{ClusterName, NodeName};
-use crate::plan::Layout;
 
 /// The format of `about.json`. Its version is that of the whole backup.
 pub(super) const FORMAT: Format = Format {

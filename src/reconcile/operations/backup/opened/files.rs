@@ -1,17 +1,17 @@
 //! Selects the files of a backup that a restored node needs and that cannot be regenerated.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::node::NodeFile;
+use regent_model::certificate;
+use regent_model::config::{KubernetesVersion, SECRETS_FLAG};
+use regent_model::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
+use regent_model::plan::{Layout, Plan, is_plain};
 
-use crate::certificate;
-use crate::config::{KubernetesVersion, SECRETS_FLAG};
-use crate::infra::node::NodeFile;
-use crate::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
-use crate::plan::{Layout, Plan, is_plain};
-use crate::reconcile::actions::control_plane::key_or_certificate;
-use crate::reconcile::actions::control_plane_files::custom_pki_files;
-use crate::reconcile::actions::renew::CERTIFICATE;
-use crate::reconcile::actions::renew::cross::CROSS;
-use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
+use crate::actions::control_plane::key_or_certificate;
+use crate::actions::control_plane_files::custom_pki_files;
+use crate::actions::renew::CERTIFICATE;
+use crate::actions::renew::cross::CROSS;
+use crate::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
 /// A backup's files from `/etc`, with paths relative to it. The certificate directory is always `kubernetes/pki`.
 pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
@@ -188,10 +188,11 @@ fn image_version(line: &str, component: &str) -> Option<KubernetesVersion> {
 
 #[cfg(test)]
 mod tests {
+    use regent_model::config::PodNetwork;
+    use regent_model::fixture::planned;
+    use regent_model::plan::derive::twin;
+
     use super::*;
-    use crate::config::PodNetwork;
-    use crate::plan::derive::tests::planned;
-    use crate::plan::derive::twin;
 
     const KEY: &str = "/etc/kubernetes/enc/enc.yaml";
 

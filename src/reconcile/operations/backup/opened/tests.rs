@@ -1,7 +1,8 @@
+use regent_model::fixture::planned;
+use regent_testing::authority::Authority;
+
 use super::*;
-use crate::clients::kubernetes::authority::Authority;
-use crate::plan::derive::tests::planned;
-use crate::reconcile::observe::state::kubeadm::KEYS;
+use crate::observe::state::kubeadm::KEYS;
 
 fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
@@ -87,12 +88,12 @@ fn valid_backup_is_read() {
 #[test]
 fn a_backup_is_restored_with_its_own_layout_only() {
     let plan = planned(|spec| {
-        crate::plan::layout::tests::unusual(spec);
+        regent_model::fixture::unusual(spec);
         spec.kubernetes = "1.35.4".parse().unwrap();
     });
     let layout = format!(r#"{{"layout":{},"#, json!(plan.layout));
     let made = backup(&about("demo", "v1.35.4").replace('{', &layout), OWN, |_| {});
-    for plan in [&plan, &crate::plan::derive::twin(&plan).unwrap()] {
+    for plan in [&plan, &regent_model::plan::derive::twin(&plan).unwrap()] {
         let opened = OpenedBackup::read("b.age".into(), &made, plan, None).unwrap();
         assert_eq!(opened.keys[1].path, "/etc/cluster/keys/ca.key");
     }
@@ -191,7 +192,7 @@ fn case_uppercase_backup_opens_whatever_the_host_name() {
 
 #[test]
 fn the_script_requires_the_keys_that_a_restore_does() {
-    assert_eq!(crate::plan::render::backup::REQUIRED_KEYS, OWN);
+    assert_eq!(regent_model::plan::render::backup::REQUIRED_KEYS, OWN);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Downloads host parts from the copy of upstream's layout.
 
 use super::*;
-use crate::store::image::HostPart;
+use crate::image::HostPart;
 
 fn needs(parts: &[HostPart], architecture: Architecture) -> Needs {
     Needs {

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use regent_model::config::{Architecture, KubernetesVersion};
+
 use super::{CONTAINERD, CONTROL_PLANE, ETCD, KUBERNETES, Projects, REGISTRY, Release};
-use crate::config::{Architecture, KubernetesVersion};
-use crate::store::Derivation;
-use crate::store::image::ImageError;
-use crate::store::image::recipe::{self, KubernetesRecipe};
-use crate::store::image::server::{HostPart, etcd_patch_of, version_for};
-use crate::store::image::upstream::Upstream;
-use crate::store::image::upstream::builders::{ImageProgram, Programs};
-use crate::store::image::upstream::layout::Asset;
+use crate::Derivation;
+use crate::image::ImageError;
+use crate::image::recipe::{self, KubernetesRecipe};
+use crate::image::server::{HostPart, etcd_patch_of, version_for};
+use crate::image::upstream::Upstream;
+use crate::image::upstream::builders::{ImageProgram, Programs};
+use crate::image::upstream::layout::Asset;
 
 /// Where upstream publishes a binary.
 enum Origin {
@@ -44,7 +45,7 @@ impl Projects {
 
 impl Release {
     /// Pins what these parts need, and nothing else.
-    pub(in crate::store::image) fn pin_host_parts(
+    pub(in crate::image) fn pin_host_parts(
         &mut self,
         from: Option<&Upstream>,
         version: KubernetesVersion,
@@ -79,7 +80,7 @@ impl Release {
     }
 
     /// Returns a binary of the recipe, or `None` if upstream does not publish it.
-    pub(in crate::store::image) fn program(
+    pub(in crate::image) fn program(
         &self,
         version: KubernetesVersion,
         recipe: &KubernetesRecipe,
@@ -102,7 +103,7 @@ impl Release {
     }
 
     /// Returns the directory of the CNI plugins.
-    pub(in crate::store::image) fn cni_plugins(
+    pub(in crate::image) fn cni_plugins(
         &self,
         version: KubernetesVersion,
         recipe: &KubernetesRecipe,
@@ -115,7 +116,7 @@ impl Release {
     }
 
     /// Returns the archive of one of kubeadm's images, or `None` for an image of regent's own.
-    pub(in crate::store::image) fn released_image(
+    pub(in crate::image) fn released_image(
         &self,
         name: &str,
         architecture: Architecture,

@@ -1,0 +1,148 @@
+//! Generates the JSON Schema and the Markdown reference of `cluster.yaml`.
+
+use std::fmt::Write;
+
+use serde_json::Value;
+
+use super::checks::{CHECK, LEDGER};
+use super::existing_machines::MACHINE;
+use super::mounts::MOUNT;
+use super::node_files::NODE_FILE;
+use super::registries::REGISTRY;
+use super::section::Key;
+use super::types::{ROOT, sections};
+use super::volumes::VOLUME;
+use super::{BackupSpec, Budgets, EtcdSpec, Tuning, load};
+
+/// A commented `cluster.yaml` with every default. `regent init` writes it.
+pub const TEMPLATE: &str = include_str!("../embedded/ha.yaml");
+
+/// Returns the JSON Schema (2020-12) of `cluster.yaml`, for editors. It validates single values, not the rules between
+/// them.
+pub fn json_schema() -> Value {
+    let mut schema = ROOT.schema(defaults().ok().as_ref());
+    schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
+    schema["title"] = "cluster.yaml".into();
+    schema["$defs"]["machine"] = MACHINE.schema(None);
+    schema["$defs"]["registry"] = REGISTRY.schema(None);
+    // Unlike a section, the top level cannot be null.
+    schema["type"] = "object".into();
+    schema
+}
+
+/// Returns all defaults, including the sections that a serialized spec omits.
+fn defaults() -> serde_json::Result<Value> {
+    let mut defaults = serde_json::to_value(load::default_spec())?;
+    defaults["etcd"] = serde_json::to_value(EtcdSpec::defaults())?;
+    defaults["kubeconfig"] = serde_json::to_value(super::KubeconfigSpec::defaults())?;
+    defaults["backup"] = serde_json::to_value(BackupSpec::defaults())?;
+    Ok(defaults)
+}
+
+/// Returns the reference of `cluster.yaml` in Markdown: every key with its values, default and meaning.
+pub fn reference_markdown() -> String {
+    let schema = json_schema();
+    let mut page = String::from(
+        "# cluster.yaml\n\n\
+         <!-- Generated from the types in src/model/config by `just schema`; a test compares. -->\n\n\
+         Only `apiVersion` and `name` are required. Unknown and repeated keys are errors. For editors there is a\n\
+         [JSON Schema](cluster.schema.json); `regent schema` prints it, and `regent init` writes a commented file.\n",
+    );
+    for (path, section) in sections() {
+        let title = match path.as_str() {
+            "" => "Top level".to_owned(),
+            path => format!("`{path}`"),
+        };
+        let names = path.split('.').filter(|name| !name.is_empty());
+        let node = names.fold(&schema, |node, name| &node["properties"][name]);
+        table(&mut page, &title, section, node);
+        if path.is_empty() {
+            table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
+            table(&mut page, "A check", &CHECK, &CHECK.schema(None));
+            table(
+                &mut page,
+                "A check's `ledger`",
+                &LEDGER,
+                &LEDGER.schema(None),
+            );
+        }
+        if path == "kubeadm.extraVolumes" {
+            table(&mut page, "A volume", &VOLUME, &VOLUME.schema(None));
+            table(&mut page, "A file", &NODE_FILE, &NODE_FILE.schema(None));
+        }
+        if path == "ssh" {
+            table(
+                &mut page,
+                "A machine",
+                &MACHINE,
+                &schema["$defs"]["machine"],
+            );
+            let registry = &schema["$defs"]["registry"];
+            table(&mut page, "A registry", &REGISTRY, registry);
+        }
+    }
+    let stock = Budgets::of(Tuning::KubeadmDocs).limits();
+    let stock: Vec<_> = stock
+        .map(|(key, limit)| format!("`{key}: {limit}`"))
+        .collect();
+    let _ = writeln!(
+        page,
+        "\nWith `tuning: kubeadm-docs` the defaults are {}.",
+        stock.join(", ")
+    );
+    page
+}
+
+/// Adds the keys of a section, whose schema is `node`.
+fn table(page: &mut String, title: &str, section: &Key, node: &Value) {
+    // Writing to a String cannot fail.
+    let _ = write!(page, "\n## {title}\n\n{}\n\n", description(node));
+    page.push_str("| key | value | default | meaning |\n|---|---|---|---|\n");
+    for key in section.keys() {
+        let name = key.name;
+        let property = &node["properties"][name];
+        let (values, meaning) = (values(property), description(property));
+        let default = match key.keys() {
+            [] => default(node, name),
+            _ => "see below".to_owned(),
+        };
+        let _ = writeln!(page, "| `{name}` | {values} | {default} | {meaning} |");
+    }
+}
+
+fn description(property: &Value) -> String {
+    let text = property["description"].as_str().unwrap_or_default();
+    text.replace('\n', " ").replace('|', "\\|")
+}
+
+fn values(property: &Value) -> String {
+    let words = |list: &Value| {
+        let words: Vec<_> = list
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect();
+        format!("`{}`", words.join("`, `"))
+    };
+    match (property["minimum"].as_u64(), property["maximum"].as_u64()) {
+        (Some(low), Some(high)) if low == high => low.to_string(),
+        (Some(low), Some(high)) => format!("{low} to {high}"),
+        _ if property["properties"].is_object() => "section".to_owned(),
+        _ if property["enum"].is_array() => words(&property["enum"]),
+        _ => format!("such as {}", words(&property["examples"])),
+    }
+}
+
+fn default(section: &Value, key: &str) -> String {
+    let required = section["required"]
+        .as_array()
+        .is_some_and(|keys| keys.iter().any(|other| other == key));
+    match &section["properties"][key]["default"] {
+        _ if required => "required".to_owned(),
+        Value::String(text) => format!("`{text}`"),
+        _ if section["properties"][key]["type"][0] == "boolean" => "`false`".to_owned(),
+        Value::Number(number) => format!("`{number}`"),
+        _ => "none".to_owned(),
+    }
+}

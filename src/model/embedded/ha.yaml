@@ -1,0 +1,1 @@
+../../../examples/ha.yaml

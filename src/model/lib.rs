@@ -1,0 +1,18 @@
+//! The cluster file, the plan that follows from it, and the helpers that every layer uses.
+//!
+//! This crate is internal to `regent`, and has no stable interface.
+
+pub mod config;
+pub mod plan;
+
+pub mod certificate;
+pub mod event;
+pub mod fan_out;
+pub mod file;
+pub mod fixture;
+pub mod name;
+pub mod node_time;
+pub mod program;
+pub mod sha256;
+pub mod text;
+pub mod xml;

@@ -1,0 +1,446 @@
+//! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
+
+mod addons;
+mod mounts;
+mod nodes;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::Ipv4Addr;
+
+use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
+use crate::config::Registries;
+use crate::config::{
+    BalancerNodes, Budgets, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG,
+};
+
+/// The key of a [`Change`] of the control plane endpoint.
+pub const ENDPOINT: &str = "controlPlane.endpoint";
+
+/// The key of a [`Change`] of the version of Kubernetes.
+pub const KUBERNETES: &str = "kubernetes";
+
+/// The key of a [`Change`] of the encryption provider for Secrets.
+pub const ENCRYPTION: &str = "encryption.secrets";
+
+// The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
+pub(super) const IMAGE_CACHE: &str = "imageCache";
+pub(super) const IMAGE_PINS: &str = "regent.lock";
+pub(super) const KUBECONFIG: &str = "kubeconfig";
+pub(super) const PORTS: &str = "ports";
+const EGRESS: &str = "network.egress";
+const MOUNTS: &str = "mounts";
+
+/// One difference between two plans.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// The key path in `cluster.yaml`, or a description if there is no key.
+    pub key: String,
+    /// The current value.
+    pub now: String,
+    /// The desired value.
+    pub wanted: String,
+    /// Whether the change can be applied to a running cluster.
+    pub reach: Reach,
+}
+
+/// Whether a change can be applied to a running cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// `regent up` applies it.
+    Up,
+    /// The value cannot be changed after the cluster is created.
+    Never,
+}
+
+impl Change {
+    /// Whether `up` applies the change without an action of the planner, so that a dry run must list it separately.
+    #[doc(hidden)]
+    pub fn is_applied_without_action(&self) -> bool {
+        let keys = [EGRESS, IMAGE_CACHE, IMAGE_PINS, KUBECONFIG, MOUNTS, PORTS];
+        keys.iter().any(|key| self.key.starts_with(key))
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} → {}", self.key, self.now, self.wanted)
+    }
+}
+
+/// Returns the changes from `now` to `wanted`, in the order of the file's keys. Omits changes that follow from others,
+/// such as files that mention a new node or addresses in a new range.
+pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
+    // Every field by name, so that a new one cannot be forgotten here.
+    let Plan {
+        cluster,
+        kubernetes,
+        endpoint,
+        tuning,
+        certificates,
+        driver,
+        slowdown,
+        connect,
+        network,
+        nodes,
+        // These control operations, and are not part of the cluster's state.
+        upgrade: _,
+        sources: _,
+        workers_at_once: _,
+        drain_timeout: _,
+        packages: _,
+        caches: _,
+        verify_labels: _,
+        // Compared below: the endpoints and the client certificate.
+        existing_etcd: _,
+        extra_sans,
+        layout,
+        extra_args,
+        patches,
+        custom,
+        images,
+        image_cache,
+        registries,
+        addons,
+        backup,
+        manifests,
+        access,
+        budgets,
+    } = now;
+    let mut found = Changes::default();
+    let never = Reach::Never;
+    found.compare("name", cluster, &wanted.cluster, never);
+    let there = match kubernetes.leads_to(wanted.kubernetes) {
+        true => Reach::Up,
+        false => never,
+    };
+    found.compare(KUBERNETES, kubernetes, &wanted.kubernetes, there);
+    // A load balancer cannot be removed once clients use its address.
+    let there = match wanted.endpoint {
+        Endpoint::LoadBalancer => Reach::Up,
+        Endpoint::None => never,
+    };
+    found.compare(ENDPOINT, endpoint, &wanted.endpoint, there);
+    found.role(NodeRole::ControlPlane, nodes, &wanted.nodes);
+    // regent cannot change the etcd topology or move etcd's data.
+    let (place, other) = (etcd_topology(now), etcd_topology(wanted));
+    found.compare("etcd", &place, &other, never);
+    if place == other {
+        found.role(NodeRole::Etcd, nodes, &wanted.nodes);
+        found.etcd_client(now.etcd_client(), wanted.etcd_client());
+    }
+    found.role(NodeRole::Worker, nodes, &wanted.nodes);
+    // The placement decides whether an API server shares its port with a local load balancer. Adopted nodes never run
+    // one.
+    let (place, other) = (balancer_placement(now), balancer_placement(wanted));
+    if now.control_plane().any(|node| node.number > 0) {
+        found.compare("loadBalancer.on", &place, &other, never);
+    }
+    // A change of the endpoint implies the new load balancer and its address.
+    let same = *endpoint == wanted.endpoint;
+    if same {
+        let (whose, other) = (balancer_kind(now), balancer_kind(wanted));
+        found.compare("loadBalancer.external", &whose, &other, never);
+    }
+    if same && place == other {
+        found.role(NodeRole::LoadBalancer, nodes, &wanted.nodes);
+    }
+    found.compare("loadBalancer.tuning", tuning, &wanted.tuning, never);
+    found.network(
+        network,
+        &wanted.network,
+        same,
+        *connect == Connect::Machines,
+        now.external_balancer(),
+    );
+    let sans = (
+        or_none(extra_sans.clone()),
+        or_none(wanted.extra_sans.clone()),
+    );
+    found.compare("network.extraSans", &sans.0, &sans.1, Reach::Up);
+    found.compare("hypervisor.driver", driver, &wanted.driver, never);
+    found.compare("hypervisor.slowdown", slowdown, &wanted.slowdown, never);
+    found.compare("hypervisor.connect", connect, &wanted.connect, never);
+    // The mode affects only nodes that join later.
+    found.compare(
+        "certificates",
+        certificates,
+        &wanted.certificates,
+        Reach::Up,
+    );
+    let cipher = now.secrets();
+    let there = match cipher.is_none() {
+        true => Reach::Up,
+        false => never,
+    };
+    found.compare(ENCRYPTION, &cipher, &wanted.secrets(), there);
+    for ((key, now), (_, wanted)) in layout.keys().iter().zip(&wanted.layout.keys()) {
+        found.compare(*key, now, wanted, never);
+    }
+    let (old, new) = (layout.repository(), wanted.layout.repository());
+    found.compare("kubeadm.imageRepository", &old, &new, never);
+    let there = reach_of_flags(extra_args, &wanted.extra_args);
+    found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
+    found.patches(patches, &wanted.patches);
+    found.0.extend(custom.changes(&wanted.custom));
+    let cache = super::image_cache::changes(image_cache.as_ref(), wanted.image_cache.as_ref());
+    found.0.extend(cache);
+    // Other node fields follow from the keys above, unless another regent version made the plan.
+    if found.0.is_empty() {
+        found.identities(nodes, &wanted.nodes);
+        found.files(nodes, &wanted.nodes);
+    }
+    found.images(images, &wanted.images);
+    found.registries(registries, &wanted.registries);
+    found.mounts(now, wanted);
+    found.addons(addons, &wanted.addons);
+    found.backup(backup.as_ref(), wanted.backup.as_ref());
+    found.manifests(manifests, &wanted.manifests);
+    found.0.extend(access.changes(&wanted.access));
+    found.budgets(budgets, &wanted.budgets);
+    found.0
+}
+
+#[derive(Default)]
+struct Changes(Vec<Change>);
+
+impl Changes {
+    fn compare<T: PartialEq + fmt::Display>(
+        &mut self,
+        key: impl Into<String>,
+        now: &T,
+        wanted: &T,
+        reach: Reach,
+    ) {
+        if now != wanted {
+            self.add(key, now, wanted, reach);
+        }
+    }
+
+    fn add(
+        &mut self,
+        key: impl Into<String>,
+        now: &impl ToString,
+        wanted: &impl ToString,
+        reach: Reach,
+    ) {
+        self.0.push(Change {
+            key: key.into(),
+            now: now.to_string(),
+            wanted: wanted.to_string(),
+            reach,
+        });
+    }
+
+    fn network(
+        &mut self,
+        now: &NetworkPlan,
+        wanted: &NetworkPlan,
+        same_endpoint: bool,
+        on_servers: bool,
+        is_external: bool,
+    ) {
+        let NetworkPlan {
+            name,
+            bridge,
+            uuid,
+            mac,
+            cidr,
+            gateway,
+            endpoint,
+            endpoint_called,
+            stands_in: _,
+            pod_subnet: _,
+            pod_subnet_v6: _,
+            service_subnet: _,
+            service_subnet_v6: _,
+            dns_domain: _,
+            egress,
+            cni,
+        } = now;
+        let never = Reach::Never;
+        // Servers have their own addresses, so the range only says which of them share a subnet.
+        let reach = if on_servers { Reach::Up } else { never };
+        self.compare("network.cidr", cidr, &wanted.cidr, reach);
+        let (old, new) = (now.pod_ranges(), wanted.pod_ranges());
+        self.compare("network.podSubnet", &old, &new, never);
+        let (old, new) = (now.service_ranges(), wanted.service_ranges());
+        self.compare("network.serviceSubnet", &old, &new, never);
+        self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
+        self.compare("network.cni", cni, &wanted.cni, never);
+        self.compare(EGRESS, egress, &wanted.egress, Reach::Up);
+        if cidr == &wanted.cidr {
+            self.compare("the network's gateway", gateway, &wanted.gateway, never);
+        }
+        if (on_servers || cidr == &wanted.cidr) && same_endpoint {
+            // Nodes follow an external load balancer's DNS name. Only regent needs its address.
+            let name = endpoint_called.as_ref().filter(|_| is_external);
+            let (key, reach) = match name.is_some_and(|it| it.host.parse::<Ipv4Addr>().is_err()) {
+                true => ("loadBalancer.external", Reach::Up),
+                false => ("the endpoint's address", never),
+            };
+            self.compare(key, endpoint, &wanted.endpoint, reach);
+            let called = |name: &Option<EndpointName>| match name {
+                Some(name) => name.to_string(),
+                None => "its address".to_owned(),
+            };
+            let (old, new) = (called(endpoint_called), called(&wanted.endpoint_called));
+            self.compare("loadBalancer.name", &old, &new, never);
+        }
+        self.compare("the network's name", name, &wanted.name, never);
+        self.compare("the network's bridge", bridge, &wanted.bridge, never);
+        self.compare("the network's UUID", uuid, &wanted.uuid, never);
+        self.compare("the network's MAC address", mac, &wanted.mac, never);
+    }
+
+    /// Compares the client certificates for an existing etcd, if both plans have read them.
+    fn etcd_client(&mut self, now: Option<&String>, wanted: Option<&String>) {
+        if now.zip(wanted).is_some_and(|(now, wanted)| now != wanted) {
+            let key = "etcd.external.certFile";
+            self.add(key, &"current", &"new certificate", Reach::Up);
+        }
+    }
+
+    fn patches(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {
+        for (name, words) in differing(now, wanted) {
+            let key = match name.as_str() {
+                super::custom::KUBELET_PATCH => "kubeadm.kubeletConfig".to_owned(),
+                _ => format!("kubeadm.patches, {name}"),
+            };
+            // Only `kubeadm init` creates these add-ons.
+            let addons = ["corednsdeployment", "kubeproxydaemonset"];
+            let reach = match addons.iter().any(|addon| name.starts_with(addon)) {
+                true => Reach::Never,
+                false => Reach::Up,
+            };
+            self.add(key, &words.0, &words.1, reach);
+        }
+    }
+
+    fn images(&mut self, now: &[ImageArchive], wanted: &[ImageArchive]) {
+        let of = |all: &[ImageArchive]| {
+            let all = all.iter();
+            all.map(|one| (one.file.to_string(), one.sha256.clone()))
+                .collect::<Vec<_>>()
+        };
+        for (name, words) in differing(&of(now), &of(wanted)) {
+            self.add(format!("images, {name}"), &words.0, &words.1, Reach::Up);
+        }
+    }
+
+    fn registries(&mut self, now: &Registries, wanted: &Registries) {
+        let of = |all: &Registries| {
+            Vec::from_iter(all.iter().map(|(host, it)| (host.clone(), it.to_string())))
+        };
+        for (host, words) in differing(&of(now), &of(wanted)) {
+            self.add(format!("registries, {host}"), &words.0, &words.1, Reach::Up);
+        }
+    }
+
+    fn backup(&mut self, now: Option<&BackupPlan>, wanted: Option<&BackupPlan>) {
+        let words = |plan: Option<&BackupPlan>| {
+            plan.map_or("none".to_owned(), |plan| {
+                let BackupPlan {
+                    recipient,
+                    every,
+                    keep,
+                    to,
+                } = plan;
+                format!("every {every} to {recipient}, {keep} in {to}")
+            })
+        };
+        self.compare("backup", &words(now), &words(wanted), Reach::Up);
+    }
+
+    fn manifests(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {
+        for (name, (now, wanted)) in differing(now, wanted) {
+            let wanted = match wanted {
+                "removed" => "removed (its objects stay)",
+                wanted => wanted,
+            };
+            self.add(format!("manifest {name}"), &now, &wanted, Reach::Up);
+        }
+    }
+
+    fn budgets(&mut self, now: &Budgets, wanted: &Budgets) {
+        let [old, new] = [now, wanted].map(|it| it.cluster_dns_failures);
+        self.compare("budgets.clusterDnsFailures", &old, &new, Reach::Up);
+        for ((key, now), (_, wanted)) in now.limits().zip(wanted.limits()) {
+            self.compare(format!("budgets.{key}"), &now, &wanted, Reach::Up);
+        }
+    }
+}
+
+/// Flags that must be equal on all API servers. Otherwise one cannot find or decrypt what another writes, or rejects
+/// its tokens.
+const CLUSTER_WIDE_FLAGS: [&str; 3] = ["etcd-prefix", SECRETS_FLAG, "service-account-issuer"];
+
+/// Flags change one node at a time, so those that must be equal everywhere can never change.
+fn reach_of_flags(now: &ExtraArgs, wanted: &ExtraArgs) -> Reach {
+    let same = |flag: &&str| now.api_server.get(*flag) == wanted.api_server.get(*flag);
+    match CLUSTER_WIDE_FLAGS.iter().all(same) {
+        true => Reach::Up,
+        false => Reach::Never,
+    }
+}
+
+/// Returns the files that differ, each with its old and new state in words.
+fn differing<'a>(
+    now: &'a [(String, String)],
+    wanted: &'a [(String, String)],
+) -> Vec<(&'a String, (&'static str, &'static str))> {
+    let text = |all: &'a [(String, String)], name: &str| {
+        let found = all.iter().find(|(known, _)| known == name);
+        found.map(|(_, text)| text)
+    };
+    let names: BTreeSet<_> = now.iter().chain(wanted).map(|(name, _)| name).collect();
+    let differs = names.into_iter().filter_map(|name| {
+        let words = match (text(now, name), text(wanted, name)) {
+            (Some(now), Some(wanted)) if now == wanted => return None,
+            (Some(_), Some(_)) => ("as applied", "changed"),
+            (Some(_), None) => ("as applied", "removed"),
+            (None, _) => ("absent", "new"),
+        };
+        Some((name, words))
+    });
+    differs.collect()
+}
+
+/// Joins words with commas, or returns `none`.
+fn or_none(words: Vec<String>) -> String {
+    match words.is_empty() {
+        true => "none".to_owned(),
+        false => words.join(", "),
+    }
+}
+
+/// Describes the etcd topology.
+pub(super) fn etcd_topology(plan: &Plan) -> String {
+    if let Some(etcd) = &plan.existing_etcd {
+        let endpoints: Vec<_> = etcd.endpoints.iter().map(ToString::to_string).collect();
+        return format!("external, at {}", endpoints.join(" "));
+    }
+    match plan.nodes_with(NodeRole::Etcd).next() {
+        Some(_) => "external, on dedicated nodes".to_owned(),
+        None => "stacked".to_owned(),
+    }
+}
+
+/// Describes which kind of load balancer holds the endpoint.
+fn balancer_kind(plan: &Plan) -> &'static str {
+    match plan.external_balancer() {
+        true => "external",
+        false => "managed by regent",
+    }
+}
+
+/// Returns the placement of the load balancers.
+fn balancer_placement(plan: &Plan) -> BalancerNodes {
+    match plan.control_plane_balances() {
+        true => BalancerNodes::ControlPlane,
+        false => BalancerNodes::Own,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,311 @@
+//! Backups: the script that makes one on a control-plane node, and the timer that runs it.
+
+use std::net::Ipv4Addr;
+
+use crate::config::layout::CERTIFICATES_DIR;
+use crate::name::ClusterName;
+use crate::plan::{BackupPlan, Layout};
+
+/// The paths of the script, its unit and its timer on a control-plane node.
+pub const FILES: [&str; 3] = [
+    "/etc/regent/backup",
+    "/etc/systemd/system/regent-backup.service",
+    "/etc/systemd/system/regent-backup.timer",
+];
+
+/// The timer's unit.
+pub const TIMER: &str = "regent-backup.timer";
+
+/// A shell function that runs etcdctl against the local member, or the address in `member`. It uses the health check
+/// certificate, which kubeadm puts on every control-plane node.
+pub const ETCD: &str = r#"pki=/etc/kubernetes/pki/etcd
+etcd() {
+    etcdctl --endpoints https://${member:-127.0.0.1}:2379 --cacert $pki/ca.crt --cert $pki/healthcheck-client.crt \
+        --key $pki/healthcheck-client.key "$@"
+}
+"#;
+
+/// Returns a shell command that prints a tar file of `/etc/kubernetes` and [`REGISTRIES`], following symlinks.
+///
+/// It omits logs, because tar fails on a growing file. It also omits `kubernetes/tmp`, where each `kubeadm upgrade`
+/// leaves a copy of etcd's data ("Upgrading kubeadm clusters", "Recovering from a failure state").
+pub fn pack() -> String {
+    pack_for(&Layout::default())
+}
+
+/// Like [`pack`]. The archive has the certificate directory as `kubernetes/pki`, wherever the node has it.
+pub fn pack_for(layout: &Layout) -> String {
+    let (certificates, renamed) = match layout.other_certificates_dir() {
+        None => Default::default(),
+        Some(path) => (
+            format!("{path} "),
+            format!(
+                "--absolute-names --transform 's,^kubernetes/pki/,kubernetes/pki.unused/,;s,^{path},kubernetes/pki,' "
+            ),
+        ),
+    };
+    format!(
+        "(cd /etc && find -L kubernetes {certificates}$(ls -d {REGISTRIES} 2>/dev/null) -path kubernetes/tmp -prune -o ! -type l ! -name '*.log' -print0) |
+    tar -C /etc -cf - {renamed}--dereference --hard-dereference --no-recursion --null -T -"
+    )
+}
+
+/// A shell line that identifies the cluster by its CA certificate, ignoring text around it. The ID is part of each
+/// backup's name, so that a recreated cluster does not prune the backups of its predecessor.
+pub const ID: &str = "id=$(sed -n '/BEGIN CERT/,/END CERT/p' /etc/kubernetes/pki/ca.crt 2>/dev/null | sha256sum | cut -c -8)\n";
+
+/// [`ETCD`] for a layout.
+pub fn etcd_for(layout: &Layout) -> String {
+    ETCD.replace(CERTIFICATES_DIR, layout.certificates_dir.as_str())
+}
+
+/// [`ID`] for a layout.
+pub fn id_for(layout: &Layout) -> String {
+    ID.replace(CERTIFICATES_DIR, layout.certificates_dir.as_str())
+}
+
+/// The etcd key with the Unix time of the last backup. Before the first backup, it holds the time at which waiting
+/// began.
+const MADE: &str = "regent/backup";
+
+/// The backup's metadata, within the archive.
+pub const ABOUT: &str = "about.json";
+
+/// The etcd snapshot, within the archive.
+pub const SNAPSHOT: &str = "etcd.db";
+
+/// The tar file of `/etc/kubernetes`, within the archive.
+pub const FILES_OF_KUBEADM: &str = "kubernetes.tar";
+
+/// containerd's registry configuration below `/etc`. That tar file includes it if it exists.
+pub const REGISTRIES: &str = "containerd/certs.d";
+
+/// The lab's record, within a backup that regent requested.
+pub const RECORD: &str = "record.json";
+
+/// The SHA-256 of all other files in the archive, in `sha256sum` format.
+pub const SUMS: &str = "SHA256SUMS";
+
+/// The keys without which a backup cannot be restored, below `/etc/kubernetes`. The script finds the key for Secrets by
+/// itself.
+pub const REQUIRED_KEYS: [&str; 7] = [
+    "pki/ca.crt",
+    "pki/ca.key",
+    "pki/etcd/ca.crt",
+    "pki/etcd/ca.key",
+    "pki/front-proxy-ca.crt",
+    "pki/front-proxy-ca.key",
+    "pki/sa.key",
+];
+
+/// Shell functions that inspect [`FILES_OF_KUBEADM`].
+const INSPECT: &str = include_str!("backup/inspect.sh");
+
+/// [`INSPECT`] for a layout: a key for Secrets in the certificate directory is found under its name in the archive.
+fn inspect_for(layout: &Layout) -> String {
+    const BELOW_ETC: &str = "s#^/etc/##";
+    match layout.other_certificates_dir() {
+        None => INSPECT.to_owned(),
+        Some(path) => INSPECT.replace(
+            BELOW_ETC,
+            &format!("s#^{path}/#kubernetes/pki/#; {BELOW_ETC}"),
+        ),
+    }
+}
+
+/// The field `layout` of [`ABOUT`] with a leading comma, or nothing for kubeadm's defaults.
+fn about_layout(layout: &Layout) -> String {
+    match layout.is_default() {
+        true => String::new(),
+        false => format!(",\"layout\":{}", serde_json::json!(layout)),
+    }
+}
+
+/// Deletes this cluster's oldest backups. It always keeps `$name`, even if the clock was ahead when the others were made.
+const PRUNE: &str = r#"ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done"#;
+
+/// The file name of the last backup that failed its checks. It is kept for its etcd snapshot, and does not count as a
+/// backup.
+pub fn rejected(cluster: &ClusterName) -> String {
+    format!("{cluster}.rejected.age")
+}
+
+/// A script that deletes old backups after regent has accepted the backup `name`.
+pub fn prune(layout: &Layout, cluster: &ClusterName, plan: &BackupPlan, name: &str) -> String {
+    let BackupPlan { to, keep, .. } = plan;
+    let id = id_for(layout);
+    format!("cluster={cluster} to={to} keep={keep} name={name}\n{id}{PRUNE}\n")
+}
+
+/// Renders the backup script.
+///
+/// Every control-plane node runs it from a timer, without arguments. Only the first of `nodes` whose etcd responds
+/// takes the backup, so the next node takes over if that one is lost. Another node also takes over if a key in etcd
+/// shows no backup for two periods, for example because a disk is full. With `now` the script always takes a backup,
+/// and includes the lab's record from standard input. Concurrent runs wait for each other.
+///
+/// A backup is a tar file encrypted with age. It holds metadata, the etcd snapshot, `/etc/kubernetes` and their hashes.
+/// The script verifies the snapshot (`etcdutl snapshot status`) and syncs the file before renaming it. Unencrypted
+/// files are readable only by root, and are deleted at the end. The last output line describes the backup.
+///
+/// A backup that lacks something that a restore needs fails the script and replaces no older backup. With `now check`
+/// the script prints the unencrypted archive before its last line, so that regent can run the restore's checks, and it
+/// deletes no older backup.
+pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> String {
+    script_for(&Layout::default(), cluster, nodes, plan)
+}
+
+/// Like [`script`], for a cluster with this layout.
+pub fn script_for(
+    layout: &Layout,
+    cluster: &ClusterName,
+    nodes: &[Ipv4Addr],
+    plan: &BackupPlan,
+) -> String {
+    let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    let nodes = nodes.join(" ");
+    let BackupPlan {
+        recipient,
+        keep,
+        to,
+        every,
+    } = plan;
+    let patience = 2 * every.duration().as_secs();
+    let (pack, etcd, id) = (pack_for(layout), etcd_for(layout), id_for(layout));
+    let (inspect, about_layout) = (inspect_for(layout), about_layout(layout));
+    let (data, ca) = (&layout.etcd_data_dir, layout.ca());
+    let keys = REQUIRED_KEYS
+        .map(|key| format!("kubernetes/{key}"))
+        .join(" ");
+    let rejected = rejected(cluster);
+    format!(
+        r#"#!/bin/sh
+# Written by regent: `backup` in cluster.yaml.
+set -eu
+umask 077
+cluster={cluster}
+recipient={recipient}
+to={to}
+keep={keep}
+{etcd}number() {{ sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"; }}
+{inspect}
+# A node has this before it is in a cluster, and etcd takes its time after a power cut. The next try is a whole period later.
+turns=20
+[ "${{1:-}}" = now ] || until [ -e $pki/healthcheck-client.crt ] && etcd get regent --keys-only --command-timeout 5s >/dev/null 2>&1; do
+    [ ! -e $pki/healthcheck-client.crt ] || turns=$((turns - 1))
+    [ $turns -gt 0 ] || break
+    sleep 15
+done
+{id}[ "${{1:-}}" = now ] || for member in {nodes}; do
+    [ -z "$(ip -o address show to "$member/32")" ] || break
+    last=$(etcd get {MADE} --print-value-only --command-timeout 3s 2>/dev/null) || continue
+    now=$(date +%s)
+    [ -n "$last" ] || etcd put {MADE} $now >/dev/null || true
+    if [ $((now - ${{last:-$now}})) -lt {patience} ]; then
+        echo "$member makes it"
+        exit 0
+    fi
+done
+unset member
+mkdir -p /run/regent
+# It may be another machine's, which is gone.
+timeout -s KILL 10 sh -c 'mkdir -p "$1" && ls "$1" >/dev/null' - "$to" || {{ echo "$to does not answer" >&2; exit 1; }}
+exec 9>/run/regent/backup.lock
+flock 9
+# What one left here that was cut off. Others may write into the same directory: other clusters, other nodes.
+rm -rf /var/lib/regent/.backup.?????? "$to/.$cluster-$id"-????????T??????Z.age."$(hostname)"
+# Once it has answered this, a member that was behind has all that was acknowledged before.
+etcd get regent --keys-only --command-timeout 30s >/dev/null || {{
+    echo "etcd has no quorum: what it acknowledged last may be missing on this node" >&2
+    exit 1
+}}
+# For a moment there is twice as much as etcd has beside it: a full disk would end it.
+needed=$(($(du -sk {data}/member/snap | cut -f 1) * 2 + 262144))
+free=$(df -k --output=avail /var/lib/regent | tail -n 1)
+if [ $needed -gt $free ]; then
+    echo "there is no room for a backup: it takes $((needed / 1024)) MiB for a moment, and $((free / 1024)) MiB are free" >&2
+    exit 1
+fi
+work=$(mktemp -d /var/lib/regent/.backup.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' HUP INT TERM
+cd "$work"
+[ "${{1:-}}" != now ] || cat >{RECORD}
+# The keys first: once a rotation has written every Secret by a new one, the old one goes.
+{pack} >{FILES_OF_KUBEADM}
+etcd snapshot save {SNAPSHOT} >log 2>&1 || {{ cat log >&2; exit 1; }}
+rm -f log
+etcdutl snapshot status {SNAPSHOT} -w json >status.json
+revision=$(number revision <status.json)
+at=$(date -u +%Y%m%dT%H%M%SZ)
+ca=$(sha256sum {ca} | cut -d ' ' -f 1)
+version=$(cluster_version {FILES_OF_KUBEADM})
+missing=$(missing_keys {FILES_OF_KUBEADM} {keys})
+[ -n "$version" ] || missing="$missing (the version of Kubernetes)"
+[ -n "$revision" ] || missing="$missing (etcd's revision)"
+cat >{ABOUT} <<ABOUT
+{{"version":1,"cluster":"$cluster","node":"$(node_name)","at":"$at","kubernetes":"$version","revision":$revision,"ca":"$ca"{about_layout}}}
+ABOUT
+rm -f status.json
+sha256sum * >{SUMS}
+name=$cluster-$id-$at.age
+part=$to/.$name.$(hostname)
+tar --remove-files -cf backup.tar {ABOUT} {SUMS} $(ls | grep -v -e {ABOUT} -e {SUMS})
+age -r $recipient -o "$part" backup.tar
+sync "$part"
+if [ -n "$missing" ]; then
+    mv "$part" "$to/{rejected}"
+    echo "the backup cannot be restored, and is kept as $to/{rejected}; it lacks:$missing" >&2
+    exit 1
+fi
+mv "$part" "$to/$name"
+sync "$to"
+etcd put {MADE} $(date +%s) >/dev/null || true
+if [ "${{2:-}}" = check ]; then
+    cat backup.tar
+else
+    {PRUNE}
+fi
+echo "{{\"path\":\"$to/$name\",\"sha256\":\"$(sha256sum "$to/$name" | cut -d ' ' -f 1)\",\"revision\":$revision}}"
+"#
+    )
+}
+
+/// Writes the unit that runs the script.
+pub fn service() -> String {
+    format!(
+        "[Unit]
+Description=Backup of etcd and of the cluster's keys
+After=containerd.service
+
+[Service]
+Type=oneshot
+ExecStart={}
+Nice=10
+IOSchedulingClass=idle
+",
+        FILES[0]
+    )
+}
+
+/// Renders the timer. It first fires a minute after installation or boot, so that failures show early and a node that
+/// is often off still takes backups.
+pub fn timer(plan: &BackupPlan) -> String {
+    let seconds = plan.every.duration().as_secs();
+    format!(
+        "[Unit]
+Description=Backups of etcd and of the cluster's keys
+
+[Timer]
+OnActiveSec=60s
+OnUnitActiveSec={seconds}s
+AccuracySec=1s
+
+[Install]
+WantedBy=timers.target
+"
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! Makes text from a cluster or a command safe to print.
+
+/// Returns `text` as one line of at most `max_chars` characters that a terminal only displays. Line breaks and tabs
+/// become spaces. Other control characters, bidirectional controls and invisible characters become escapes such as
+/// `\u{1b}`. Text that was cut ends with `…`. Applying it twice changes nothing more.
+///
+/// The result still needs escaping for HTML, XML and Markdown.
+pub fn printable(text: &str, max_chars: usize) -> String {
+    let mut chars = text.trim().chars().flat_map(|character| {
+        let (plain, escaped) = match character {
+            '\n' | '\r' | '\t' => (Some(' '), None),
+            _ if is_hidden(character) => (None, Some(character.escape_unicode())),
+            _ => (Some(character), None),
+        };
+        plain.into_iter().chain(escaped.into_iter().flatten())
+    });
+    let mut line: String = chars.by_ref().take(max_chars).collect();
+    if chars.next().is_some() && line.pop().is_some() {
+        line.push('…');
+    }
+    line
+}
+
+/// Whether a character controls the terminal, reorders or breaks text, is invisible, or is not allowed in XML.
+fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{61c}'
+                | '\u{200b}'..='\u{200f}'
+                | '\u{2028}'..='\u{202e}'
+                | '\u{2060}'..='\u{206f}'
+                | '\u{feff}'
+                | '\u{fff9}'..='\u{fffb}'
+                | '\u{fffe}'
+                | '\u{ffff}'
+                | '\u{e0000}'..='\u{e007f}'
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn control_characters_are_shown_and_long_text_is_cut() {
+        assert_eq!(printable("shop/größe <b>", 20), "shop/größe <b>");
+        assert_eq!(printable("a\nb\u{1b}[2J\n", 20), "a b\\u{1b}[2J");
+        assert_eq!(printable("a\u{202e}b\u{9b}", 20), "a\\u{202e}b\\u{9b}");
+        assert_eq!(printable("abcde", 5), "abcde");
+        assert_eq!(printable("abcdef", 5), "abcd…");
+        assert_eq!(printable("abcdef", 0), "");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::with_cases(200)
+        })]
+
+        #[test]
+        fn any_text_becomes_one_short_line(text in any::<Vec<char>>(), max in 0..80_usize) {
+            let line = printable(&String::from_iter(text), max);
+            prop_assert!(line.chars().count() <= max);
+            prop_assert!(!line.contains(is_hidden));
+            prop_assert_eq!(&printable(&line, max), &line);
+        }
+    }
+}

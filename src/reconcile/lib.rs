@@ -1,0 +1,62 @@
+//! Brings a cluster to its plan. The control loop observes the cluster ([`observe`], giving an [`ObservedState`]), asks
+//! the pure planner for the next actions ([`next`]), runs them, and repeats until nothing is left to do.
+//!
+//! Every action is idempotent, and progress is observed, never remembered. If regent is killed at any point, the next
+//! run reaches the same result.
+//!
+//! This crate is internal to `regent`, and has no stable interface.
+
+mod actions;
+mod control_loop;
+mod error;
+mod failpoint;
+#[cfg(test)]
+mod fake_cluster;
+mod fingerprint;
+pub mod image_cache;
+mod lab_services;
+mod lookup;
+mod observe;
+mod operations;
+mod peers;
+#[cfg(test)]
+mod plan_tests;
+mod planner;
+pub mod preflight;
+mod wait;
+
+pub use actions::connectivity::Link;
+pub use actions::control_plane::member;
+pub use actions::etcd_patch::build_image as build_etcd_patch;
+pub use actions::force_new_cluster::{Restored, Survivor, preview_restore, restore};
+pub use actions::images::give_image;
+pub use actions::images::{give_archive, import_everywhere};
+pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
+pub use actions::twin::part_secrets;
+pub use control_loop::{Outcome, check_reachable, unreachable};
+pub use error::ReconcileError;
+pub use observe::disks::examine_disks;
+pub use observe::health::CheckKind;
+pub use observe::health::{Check, check as health};
+pub use observe::state::{
+    Api, ApiObservation, Etcd, Inside, InstalledAddon, Kubeadm, Kubeconfig, NodeObservation,
+    ObservedState, ReconcileProgress, Stage,
+};
+pub use observe::{ObserveTimeouts, observe};
+pub use operations::adopted::adopt;
+pub use operations::backup::assembled;
+pub use operations::backup::{Backup, BackupError, OpenedBackup, back_up};
+pub use operations::defrag::{Defragmented, defragment};
+pub use operations::preview::{Preview, preview};
+pub use operations::replace::preview_replace;
+pub use operations::replace::replace;
+pub use operations::rolling::screen;
+pub use operations::rolling::{UpOptions, up};
+pub use operations::rotate::rotate_service_account_key_with;
+pub use operations::rotate::{
+    Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
+    rotate_service_account_key,
+};
+pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
+pub use operations::user_kubeconfig::{ADMINISTRATORS, kubeconfig};
+pub use planner::{Action, Next, Refusal, next, steps};

@@ -1,0 +1,319 @@
+//! Nodes on servers keep their numbers and names through any edit of `cluster.yaml`.
+
+use std::net::Ipv4Addr;
+
+use proptest::prelude::*;
+use regent_infra::lab::fixture::recorded;
+use regent_model::config::{Driver, Machine, load};
+use regent_model::plan::derive::{
+    self, ReferencedFiles, ServerConflict, Servers, assign, with_containers, without_server,
+};
+use regent_model::plan::{NodeKind, NodePlan, Plan, Reach, difference, render};
+
+/// A `cluster.yaml` whose servers are given by the last byte of their address, with more keys after a space.
+pub(crate) fn file(top: &str, control_plane: &[&str], workers: &[&str]) -> String {
+    let list = |entries: &[&str]| {
+        let entries = entries.iter().map(|entry| {
+            let entry = entry.replacen(' ', ", ", 1);
+            format!("{{address: 192.0.2.{entry}}}")
+        });
+        let entries: Vec<_> = entries.collect();
+        match entries.is_empty() {
+            true => "{count: 0}".to_owned(),
+            false => format!("{{machines: [{}]}}", entries.join(", ")),
+        }
+    };
+    format!(
+        "apiVersion: regent/v1\nname: demo\n{top}\ncontrolPlane: {}\nworkers: {}\n\
+         loadBalancer: {{on: controlPlane, address: 192.0.2.250}}\nnetwork: {{cidr: 192.0.2.0/24}}\n",
+        list(control_plane),
+        list(workers)
+    )
+}
+
+/// The file's plan and conversions for a cluster that has reached `now`. The server 192.0.2.N is called sN.
+pub(crate) fn planned_after(
+    now: Option<&Plan>,
+    text: &str,
+    lost: &[&str],
+) -> Result<(Plan, Vec<Ipv4Addr>), ServerConflict> {
+    let spec = load(text, "", &Machine::default()).unwrap().spec;
+    let mut plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+    let called = |node: &NodePlan| {
+        let name = format!("s{}", node.address.octets()[3]);
+        (node.address, name.parse().unwrap())
+    };
+    let servers = Servers {
+        known: now.map_or_else(Vec::new, |now| recorded(Some(now), None).servers()),
+        lost: lost.iter().map(|name| name.parse().unwrap()).collect(),
+        unnamed: spec.unnamed_hosts(),
+        host_names: plan.nodes.iter().map(called).collect(),
+    };
+    let converted = assign(&mut plan, &servers)?;
+    Ok((plan, converted))
+}
+
+const HOSTS: &str = "install: host";
+
+fn after(now: Option<&Plan>, top: &str, control_plane: &[&str], workers: &[&str]) -> Plan {
+    let text = file(top, control_plane, workers);
+    planned_after(now, &text, &[]).unwrap().0
+}
+
+/// Each node as `NAME`, or as `NAME=SHORT-NAME`.
+fn names(plan: &Plan) -> String {
+    let names = plan.nodes.iter().map(|node| match node.alias() {
+        Some(alias) => format!("{}={alias}", node.name),
+        None => node.name.to_string(),
+    });
+    names.collect::<Vec<_>>().join(" ")
+}
+
+fn text_of(plan: &Plan, path: &str) -> Option<String> {
+    let mut files = render::files(plan, &[]).unwrap().into_iter();
+    files.find(|file| file.0 == path).map(|file| file.1)
+}
+
+#[test]
+fn a_file_without_the_new_keys_keeps_its_plan() {
+    let text = file("", &["1", "2", "3"], &["4", "5"]);
+    let spec = load(&text, "", &Machine::default()).unwrap().spec;
+    let by_position = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+    for now in [None, Some(&by_position)] {
+        let expected = (by_position.clone(), Vec::new());
+        assert_eq!(planned_after(now, &text, &[]), Ok(expected));
+    }
+}
+
+#[test]
+fn case_server_disk_a_node_has_its_server_s_name() {
+    let plan = after(None, HOSTS, &["1", "2 name: Db.Example.ORG", "3"], &["4"]);
+    assert_eq!(names(&plan), "s1=m1 db.example.org=m2 s3=m3 s4=w1");
+    // The record outlasts the entry's `name`, and a new host name.
+    assert_eq!(after(Some(&plan), HOSTS, &["1", "2", "3"], &["4"]), plan);
+}
+
+#[test]
+fn a_server_called_like_a_short_name_gets_that_number() {
+    let plan = after(None, HOSTS, &["1", "2 name: m1", "3 name: w1"], &["4"]);
+    assert_eq!(names(&plan), "m1 s1=m2 w1=m3 s4=w2");
+}
+
+#[test]
+fn the_first_server_leaves_and_a_new_one_is_inserted() {
+    for (top, expected) in [(HOSTS, "s2=m2 s3=m3 s9=m4 s5=w2"), ("", "m2 m3 m4 w2")] {
+        let now = after(None, top, &["1", "2", "3"], &["4", "5"]);
+        let wanted = after(Some(&now), top, &["3", "9", "2"], &["5"]);
+        assert_eq!(names(&wanted), expected);
+        let changes = difference(&now, &wanted);
+        assert!(
+            changes.iter().all(|it| it.reach == Reach::Up),
+            "{changes:?}"
+        );
+        let first = format!("nodes/{}/kubeadm-init.yaml", wanted.nodes[0].name);
+        assert!(text_of(&wanted, &first).is_some());
+        // The number is free once its node has left.
+        let later = after(Some(&wanted), top, &["3", "9", "2", "8"], &["5"]);
+        assert_eq!(later.nodes[0].address.octets()[3], 8);
+    }
+}
+
+#[test]
+fn a_lost_node_s_number_passes_to_the_new_server() {
+    let now = after(None, "", &["1", "2", "3", "4"], &[]);
+    let now = after(Some(&now), "", &["2", "3", "4"], &[]);
+    let wanted = planned_after(Some(&now), &file("", &["2", "9", "4"], &[]), &["m3"]);
+    assert_eq!(names(&wanted.unwrap().0), "m2 m3 m4");
+    let now = after(None, HOSTS, &["1", "2", "3"], &[]);
+    let text = file(HOSTS, &["1", "9 name: s2", "3"], &[]);
+    let wanted = planned_after(Some(&now), &text, &["s2"]);
+    assert_eq!(names(&wanted.unwrap().0), "s1=m1 s2=m2 s3=m3");
+}
+
+#[test]
+fn conflicts_name_their_cause() {
+    let now = after(None, HOSTS, &["1", "2", "3"], &["4"]);
+    for (control_plane, workers, expected) in [
+        (
+            &["1", "2", "3"][..],
+            &["4", "5 name: s6", "6"][..],
+            "would both be the node s6",
+        ),
+        (
+            &["1", "9 name: s2", "3"],
+            &["4"],
+            "192.0.2.9 and 192.0.2.2 would both be",
+        ),
+        (
+            &["1", "2", "3"],
+            &["4", "5 name: m2"],
+            "the short name of s2",
+        ),
+        (&["1", "2 name: db", "3"], &["4"], "cannot be renamed to db"),
+        (&["1", "2", "4"], &[], "s4, which cannot change its role"),
+        (
+            &["1", "2", "3"],
+            &["4 install: container"],
+            "cannot become a container node",
+        ),
+    ] {
+        let text = file(HOSTS, control_plane, workers);
+        let conflict = planned_after(Some(&now), &text, &[]).unwrap_err();
+        assert!(conflict.to_string().contains(expected), "{conflict}");
+    }
+    let nine = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
+    let now = after(None, HOSTS, &nine, &[]);
+    let swapped = file(HOSTS, &[&nine[1..], &["10"]].concat(), &[]);
+    let conflict = planned_after(Some(&now), &swapped, &[]).unwrap_err();
+    assert!(matches!(conflict, ServerConflict::NoNumber(_)));
+}
+
+#[test]
+fn misplaced_keys_are_refused() {
+    let lab = "apiVersion: regent/v1\nname: demo\ninstall: host\n".to_owned();
+    let balancer = "machines: [{address: 192.0.2.9, install: host}]";
+    for (text, expected) in [
+        (lab, "host nodes need servers"),
+        (file("install: hosts", &["1"], &[]), "did you mean `host`"),
+        (
+            file("", &["1 name: a"], &[]),
+            "only host nodes can be named",
+        ),
+        (
+            file(HOSTS, &["1 name: a"], &["2 name: A"]),
+            "two nodes have the name a",
+        ),
+        (file(HOSTS, &["1 name: a_b"], &[]), "is not a node name"),
+        (
+            file(HOSTS, &["1"], &[]).replace("on: controlPlane", balancer),
+            "always a container",
+        ),
+    ] {
+        let errors = load(&text, "", &Machine::default()).unwrap_err();
+        assert!(errors.to_string().contains(expected), "{errors}");
+    }
+}
+
+#[test]
+fn a_converted_node_keeps_its_number_and_pods() {
+    let now = after(None, "", &["1", "2", "3"], &["4"]);
+    let text = file("", &["1", "2 install: host", "3"], &["4 install: host"]);
+    let (wanted, converted) = planned_after(Some(&now), &text, &[]).unwrap();
+    assert_eq!(names(&wanted), "m1 s2=m2 m3 s4=w1");
+    assert_eq!(converted, [now.nodes[1].address, now.nodes[3].address]);
+    assert_eq!(wanted.nodes[1].pod_subnet, now.nodes[1].pod_subnet);
+    assert_eq!(with_containers(&wanted, &converted), now);
+    // If regent is killed after the container has left, only the record's note keeps the number.
+    let without = without_server(&without_server(&now, converted[0]), now.nodes[0].address);
+    let mut record = recorded(Some(&without), None);
+    record.converting = Some(regent_infra::lab::Conversion {
+        from: now.nodes[1].name.clone(),
+        address: converted[0],
+    });
+    let servers = Servers {
+        known: record.servers(),
+        ..Servers::default()
+    };
+    assert_eq!(servers.number_of(&wanted.nodes[1]), Ok(Some(2)));
+}
+
+/// The server's names, resolver and CAs apply, because no planned file replaces them.
+#[test]
+fn case_host_trust() {
+    let text = file(HOSTS, &["1"], &["2"]).replace("cidr:", "cni: none, cidr:");
+    let (plan, _) = planned_after(None, &text, &[]).unwrap();
+    assert_eq!(plan.nodes[1].files, []);
+    let join = text_of(&plan, "nodes/s2/kubeadm-join.yaml").unwrap();
+    assert!(!join.contains("resolv-conf"), "{join}");
+    let bridged = after(None, HOSTS, &["1"], &["2"]);
+    for file in bridged.nodes.iter().flat_map(|node| &node.files) {
+        assert!(!["/etc/hosts", "/etc/resolv.conf"].contains(&file.path.as_str()));
+    }
+}
+
+#[test]
+fn case_endpoint_dns() {
+    let at = |balancer: &str| {
+        let text = file(HOSTS, &["1"], &["2"]);
+        let text = text.replace("on: controlPlane, address: 192.0.2.250", balancer);
+        planned_after(None, &text, &[]).unwrap().0
+    };
+    let now = at("external: 192.0.2.8, name: api.example.org");
+    let moved = at("external: 192.0.2.9, name: api.example.org");
+    assert_eq!(now.nodes, moved.nodes);
+    let changes = difference(&now, &moved);
+    assert!(matches!(&changes[..], [only] if only.reach == Reach::Up));
+    let changes = difference(&at("external: 192.0.2.8"), &at("external: 192.0.2.9"));
+    assert!(matches!(&changes[..], [only] if only.reach == Reach::Never));
+}
+
+#[test]
+fn case_image_gc() {
+    let lab = regent_model::fixture::planned(|_| {});
+    let twin = derive::twin(&after(None, HOSTS, &["1 name: m1"], &[])).unwrap();
+    for (plan, is_protected) in [
+        (after(None, HOSTS, &["1 name: m1"], &[]), true),
+        (after(None, "", &["1"], &[]), true),
+        (twin, false),
+        (lab, false),
+    ] {
+        let init = text_of(&plan, "nodes/m1/kubeadm-init.yaml").unwrap();
+        for key in ["imageGCHighThresholdPercent", "evictionHard"] {
+            assert_ne!(init.contains(key), is_protected, "{init}");
+        }
+    }
+}
+
+#[test]
+fn case_pod_egress() {
+    for top in [HOSTS, ""] {
+        let plan = after(None, top, &["1"], &["2"]);
+        let mut files = plan.nodes[1].files.iter();
+        let rules = files.find(|it| it.path == render::network::MASQUERADE);
+        let rule = "ip saddr 10.244.16.0/24 ip daddr != 10.244.0.0/16";
+        assert!(rules.unwrap().content.contains(rule));
+    }
+}
+
+#[test]
+fn the_twin_of_host_nodes_has_their_names_and_numbers() {
+    let now = after(None, HOSTS, &["1", "2 name: db-1", "3"], &["4"]);
+    let twin = derive::twin(&after(Some(&now), HOSTS, &["2", "3"], &["4"])).unwrap();
+    assert_eq!(names(&twin), "db1=m2 s3=m3 s4=w1");
+    for node in &twin.nodes {
+        assert_eq!(node.kind(), NodeKind::Lab);
+        assert!(node.files.iter().any(|file| file.path == "/etc/hosts"));
+    }
+}
+
+#[test]
+fn the_files_of_host_nodes() {
+    let plan = after(None, HOSTS, &["1", "2", "3 install: container"], &["4"]);
+    super::snapshots::review("host-nodes-3+1", &plan);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+
+    /// After any edits of the list, a server that stays keeps its node, and no two nodes share a number.
+    #[test]
+    fn numbers_survive_any_edit(
+        lists in prop::collection::vec(prop::sample::subsequence(vec!["1", "2", "3", "4", "5", "6"], 1..5).prop_shuffle(), 2..5),
+        top in prop::sample::select(vec![HOSTS, ""]),
+    ) {
+        let mut now: Option<Plan> = None;
+        for list in lists {
+            let wanted = after(now.as_ref(), top, &list, &[]);
+            let all: Vec<_> = now.iter().chain([&wanted]).flat_map(|plan| &plan.nodes).collect();
+            for one in &all {
+                for other in &all {
+                    let is_same = one.address == other.address;
+                    prop_assert_eq!(one.name == other.name, is_same);
+                    prop_assert_eq!(one.number == other.number, is_same);
+                    prop_assert_eq!(one.pod_subnet == other.pod_subnet, is_same);
+                }
+            }
+            now = Some(wanted);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Stand-ins and helpers for the tests of every crate. They use no type of regent's, so the lowest crate can use them too.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+pub mod authority;
+pub mod http;
+pub mod registry;
+mod scripts;
+pub mod serving;
+pub mod skipped;
+pub mod sshd;
+
+pub use scripts::write_scripts;
+
+/// The root of the repository.
+pub const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
