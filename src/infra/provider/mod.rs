@@ -1,6 +1,7 @@
 //! Providers run nodes: in libvirt or on existing servers.
 
 mod api;
+mod blocking;
 mod capabilities;
 mod error;
 mod fault;

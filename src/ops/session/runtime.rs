@@ -1,13 +1,17 @@
 //! Runs work so that an interrupt ends it: on a thread, on a small runtime, or inside a lab's network.
 //!
 //! Each function takes `left`, the hint to show after an interrupt: what state remains, and how to resume.
+//!
+//! Threads and runtimes get their work boxed. Their code is large, and would otherwise be compiled for every caller.
 
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use futures::FutureExt as _;
 use regent_infra::lab::Lab;
 use regent_infra::site::Site;
 use regent_model::plan::Plan;
+use tokio::runtime::Runtime;
 
 use super::Session;
 use crate::ops::{CommandError, LockMode, NOTHING_CHANGED, Opened};
@@ -20,9 +24,10 @@ impl Session<'_> {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, CommandError> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
+        let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(work())));
         std::thread::Builder::new()
             .name("command".into())
-            .spawn(move || drop(sender.send(work())))?;
+            .spawn(work)?;
         self.wait(left, receiver)?
             .map_err(|_| CommandError::Panicked)
     }
@@ -34,11 +39,10 @@ impl Session<'_> {
         future: impl Future<Output = T>,
     ) -> Result<T, CommandError> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build()?;
-        let result = runtime.block_on(self.or_interrupt(left, future));
-        // A pending DNS lookup or SSH login must not keep the command from exiting.
-        runtime.shutdown_background();
-        result
+        block_on(
+            runtime.enable_all().build()?,
+            self.or_interrupt(left, future),
+        )?
     }
 
     /// Awaits `future`, and drops it at an interrupt.
@@ -87,30 +91,39 @@ impl Session<'_> {
     ) -> Result<T, E> {
         let runtime = lab.runtime().map_err(CommandError::from)?;
         lab.enter_network().map_err(CommandError::from)?;
-        let result = runtime.block_on(async {
+        block_on(runtime, async {
             let site = Site::open(plan, lab, parts, self.events.clone());
             let site = self.or_interrupt(NOTHING_CHANGED, site).await?;
             let mut site = site.map_err(CommandError::from)?;
             site.interrupt = self.interrupt.clone();
             work(site).await
-        });
-        // A hung libvirt call must not keep the command from exiting.
-        runtime.shutdown_background();
-        result
+        })?
     }
+}
+
+/// Runs `future` to its end, and abandons the runtime's other work. A pending DNS lookup, SSH login or libvirt call must
+/// not keep the command from exiting.
+fn block_on<T>(runtime: Runtime, future: impl Future<Output = T>) -> Result<T, CommandError> {
+    let mut output = None;
+    runtime.block_on(async { output = Some(future.await) }.boxed_local());
+    runtime.shutdown_background();
+    output.ok_or(CommandError::Panicked)
 }
 
 /// Runs `work` on a thread that may enter a lab's network. The caller stays outside, so it can still recreate the lab.
 pub(crate) fn on_own_thread<T: Send, E: From<CommandError> + Send>(
     work: impl FnOnce() -> Result<T, E> + Send,
 ) -> Result<T, E> {
+    let mut result = None;
+    on_large_stack(Box::new(|| result = Some(work())))?;
+    result.ok_or(CommandError::Panicked)?
+}
+
+fn on_large_stack(work: Box<dyn FnOnce() + Send + '_>) -> Result<(), CommandError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(Lab::STACK);
-        let thread = thread
-            .spawn_scoped(scope, work)
-            .map_err(CommandError::from)?;
-        thread
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let ended = thread.spawn_scoped(scope, work)?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok(())
     })
 }

@@ -20,6 +20,7 @@ use super::{
 };
 use super::{driver, host};
 use crate::lab::Lab;
+use crate::provider::blocking;
 
 /// A connection to the lab's libvirt, with its driver. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -260,8 +261,8 @@ async fn within<T: Send + 'static>(
     doing: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    match tokio::time::timeout(limit, tokio::task::spawn_blocking(work)).await {
-        Ok(done) => done.unwrap_or(Err(ProviderError::Dropped)),
+    match tokio::time::timeout(limit, blocking::run(work)).await {
+        Ok(done) => done,
         Err(_) => Err(ProviderError::Silent {
             doing,
             waited: limit,

@@ -30,6 +30,7 @@ use super::{
     Strength, identity,
 };
 use crate::lab::LabLocation;
+use crate::provider::blocking;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -98,8 +99,7 @@ impl Machines {
             })?;
             work(&inner, machine, &node)
         };
-        let done = tokio::task::spawn_blocking(work).await;
-        done.unwrap_or(Err(ProviderError::Dropped))
+        blocking::run(work).await
     }
 }
 
