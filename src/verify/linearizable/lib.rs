@@ -9,7 +9,7 @@
 
 use std::hash::Hash;
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 /// The sequential specification of an object.
 pub trait Model {
@@ -53,7 +53,20 @@ pub fn linearize<M: Model>(
     history: &[Operation<M::Call>],
     patience: u64,
 ) -> Finding {
-    Search::<M>::new(initial, history).run(patience)
+    // The search sees states and calls as numbers. A generic one would be compiled in the caller's crate, unoptimised.
+    let mut states = vec![initial.clone()];
+    let mut numbers = FxHashMap::from_iter([(initial, 0)]);
+    let mut step = |state: usize, call: usize| {
+        let next = M::step(&states[state], &history[call].call)?;
+        Some(*numbers.entry(next).or_insert_with_key(|next| {
+            states.push(next.clone());
+            states.len() - 1
+        }))
+    };
+    let spans = history
+        .iter()
+        .map(|&Operation { start, end, .. }| Span { start, end });
+    Search::new(spans.collect()).run(&mut step, patience)
 }
 
 /// A call's index among the answered calls or the open (unanswered) calls, both sorted by start time. Answered calls
@@ -75,23 +88,29 @@ struct Done {
     open: Vec<usize>,
 }
 
-struct Search<'h, M: Model> {
-    history: &'h [Operation<M::Call>],
+/// When a call started, and when it was answered.
+struct Span {
+    start: u64,
+    end: Option<u64>,
+}
+
+struct Search {
+    history: Vec<Span>,
     answered: Vec<usize>,
     open: Vec<usize>,
     done: Done,
-    state: M::State,
+    state: usize,
 }
 
 /// The data needed to undo one step.
-struct Step<S> {
+struct Step {
     place: Place,
     until: usize,
-    state: S,
+    state: usize,
 }
 
-impl<'h, M: Model> Search<'h, M> {
-    fn new(initial: M::State, history: &'h [Operation<M::Call>]) -> Self {
+impl Search {
+    fn new(history: Vec<Span>) -> Self {
         let mut places: Vec<usize> = (0..history.len()).collect();
         places.sort_by_key(|&place| history[place].start);
         let (answered, open) = places
@@ -102,13 +121,18 @@ impl<'h, M: Model> Search<'h, M> {
             answered,
             open,
             done: Done::default(),
-            state: initial,
+            state: 0,
         }
     }
 
-    fn run(mut self, patience: u64) -> Finding {
+    /// `after` returns the state after a call, as [`Model::step`] does.
+    fn run(
+        mut self,
+        after: &mut dyn FnMut(usize, usize) -> Option<usize>,
+        patience: u64,
+    ) -> Finding {
         let mut tried = FxHashSet::default();
-        let mut steps: Vec<Step<M::State>> = Vec::new();
+        let mut steps: Vec<Step> = Vec::new();
         let mut last = None;
         for _ in 0..patience {
             if self.done.until == self.answered.len() {
@@ -125,8 +149,7 @@ impl<'h, M: Model> Search<'h, M> {
                 continue;
             };
             last = Some(place);
-            let call = &self.history[self.number(place)].call;
-            let Some(state) = M::step(&self.state, call) else {
+            let Some(state) = after(self.state, self.number(place)) else {
                 continue;
             };
             // An open call that changes nothing is equivalent to one that never took effect.
@@ -135,7 +158,7 @@ impl<'h, M: Model> Search<'h, M> {
             }
             let until = self.done.until;
             self.done.add(place);
-            if tried.insert((self.done.clone(), state.clone())) {
+            if tried.insert((self.done.clone(), state)) {
                 let state = std::mem::replace(&mut self.state, state);
                 steps.push(Step {
                     place,
