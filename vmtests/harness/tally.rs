@@ -66,7 +66,7 @@ impl Tally {
     /// Counts a scenario that this machine cannot run. In CI that is a failure.
     pub fn skip(&self, name: &str, lacking: &str) {
         println!("SKIPPED {name}: this machine {lacking}");
-        if std::env::var("CI").is_ok_and(|ci| ci == "true") {
+        if regent_testing::skipped::is_failure() {
             println!("with CI=true that is a failure");
             self.counts().failed += 1;
         } else {
