@@ -1,6 +1,9 @@
 //! Garbage collection of store paths.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::event::Events;
@@ -29,31 +32,40 @@ struct Root {
 }
 
 /// Returns those of `paths` that a process has mounted. Running nodes mount their image, even if their lab's directory
-/// was moved or deleted.
+/// was moved or deleted. A mount keeps the directory that the store had when it was made, so only the name counts.
 pub(super) fn mounted(
     paths: impl IntoIterator<Item = StorePath>,
 ) -> impl Iterator<Item = StorePath> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let mounts: BTreeSet<String> = processes
-        .filter_map(|process| std::fs::read_to_string(process.path().join("mountinfo")).ok())
+        .filter_map(|process| fs::read_to_string(process.path().join("mountinfo")).ok())
         .collect();
     let is_mounted = move |path: &StorePath| mounts.iter().any(|all| all.contains(path.as_str()));
     paths.into_iter().filter(is_mounted)
 }
 
-/// Returns the paths in which a process has a file open, such as a virtual machine's disk.
-fn open() -> BTreeSet<StorePath> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let files = processes.filter_map(|process| std::fs::read_dir(process.path().join("fd")).ok());
-    let files = files.flatten().flatten();
-    let files = files.filter_map(|file| std::fs::read_link(file.path()).ok());
-    // A lock file has the same name as its path.
-    let files = files.filter(|file| !file.iter().any(|name| name == ".locks"));
-    let paths = files.flat_map(|file| {
-        let names = file.iter().filter_map(|name| name.to_str()?.parse().ok());
-        names.collect::<Vec<StorePath>>()
-    });
-    paths.collect()
+/// Returns the paths of the store at `root` in which a process has a file open, such as a virtual machine's disk.
+fn open(root: &Utf8Path) -> BTreeSet<StorePath> {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let descriptors = processes.filter_map(|process| fs::read_dir(process.path().join("fd")).ok());
+    let descriptors = descriptors.flatten().flatten();
+    descriptors
+        .filter_map(|descriptor| path_of(root, &descriptor.path()))
+        .collect()
+}
+
+/// Returns the path that holds a descriptor's file. Every store gives a path the same name, and a process may see this
+/// store in another directory, so the file's identity decides.
+fn path_of(root: &Utf8Path, descriptor: &Path) -> Option<StorePath> {
+    let identity = |file: &Path| fs::metadata(file).ok().map(|it| (it.dev(), it.ino()));
+    let file = fs::read_link(descriptor).ok()?;
+    file.ancestors().find_map(|output| {
+        let path: StorePath = output.file_name()?.to_str()?.parse().ok()?;
+        let own = root
+            .as_std_path()
+            .join(file.strip_prefix(output.parent()?).ok()?);
+        (identity(&own)? == identity(descriptor)?).then_some(path)
+    })
 }
 
 impl Store {
@@ -89,7 +101,7 @@ impl Store {
         }
         self.sweep()?;
         let mut kept: BTreeSet<StorePath> = keep.iter().cloned().collect();
-        let mut used = open();
+        let mut used = open(self.root());
         used.extend(mounted(self.present()?));
         kept.extend(self.retained(&used)?);
         kept.extend(used);

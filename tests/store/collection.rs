@@ -37,6 +37,9 @@ fn a_collection_keeps_what_is_needed() {
 /// The lab's directory was moved, or removed by hand, while its nodes run. Needs root, as labs do.
 #[test]
 fn a_collection_keeps_what_is_mounted() {
+    if regent_testing::skipped::without_root() {
+        return;
+    }
     let bench = Bench::new();
     let booted = bench.derivation("booted", Then::Finish, &[]);
     let store = bench.store();
@@ -58,11 +61,9 @@ fn a_collection_keeps_what_is_mounted() {
     node.kill().unwrap();
     node.wait().unwrap();
     let afterwards = store.collect(&[], &Events::none()).unwrap();
-    // Only root can mount.
-    if read == 1 {
-        assert_eq!(while_it_runs.removed, []);
-        assert_eq!(afterwards.removed, [booted.path().clone()]);
-    }
+    assert_eq!(read, 1, "the mount failed");
+    assert_eq!(while_it_runs.removed, []);
+    assert_eq!(afterwards.removed, [booted.path().clone()]);
 }
 
 /// The lab's directory was moved while its machines ran, which have their disk open and nothing mounted.
@@ -82,4 +83,20 @@ fn a_collection_keeps_all_that_a_machine_boots() {
     let afterwards = store.collect(&[], &Events::none()).unwrap();
     assert_eq!(while_it_runs.removed, []);
     assert_eq!(afterwards.removed.len(), 2);
+}
+
+/// FLAKY-GC: a path has the same name in every store, and another test had its own copy open.
+#[test]
+fn a_file_that_is_open_in_another_store_keeps_nothing() {
+    let [own, other] = [Bench::new(), Bench::new()];
+    let twin = own.derivation("twin", Then::Finish, &[]);
+    let store = own.store();
+    store.realise(&twin, &Events::none()).unwrap();
+    store
+        .retain(&own.path("gone"), &[twin.path().clone()])
+        .unwrap();
+    let copy = other.store().realise(&twin, &Events::none()).unwrap();
+    let _open = fs::File::open(copy.join("b")).unwrap();
+    let collected = store.collect(&[], &Events::none()).unwrap();
+    assert_eq!(collected.removed, [twin.path().clone()]);
 }
