@@ -1,6 +1,6 @@
 //! Waits in the nodes' time, which `hypervisor.slowdown` slows. Use these instead of tokio's for anything on a node.
 
-pub use regent_load::node_time::{enter, on_host, since, sleep, slowdown, timeout};
+pub use regent_load::node_time::{enter, now, on_host, since, sleep, slowdown, timeout};
 
 #[cfg(test)]
 mod tests {
@@ -10,7 +10,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_timeout_lasts_longer_in_slowed_time() {
         let waited = |limit| {
             timeout(

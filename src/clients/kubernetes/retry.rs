@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::{Request, Response};
 use kube::client::Body;
@@ -96,12 +96,12 @@ pub async fn patiently<T>(
     limit: Duration,
     ask: impl AsyncFn() -> Result<T, KubernetesError>,
 ) -> Result<T, KubernetesError> {
-    let started = Instant::now();
+    let started = node_time::now();
     let mut learns_since = started;
     loop {
         match ask().await {
             told if node_time::since(started) >= limit => return told,
-            Err(error) if error.is_nobody_there() => learns_since = Instant::now(),
+            Err(error) if error.is_nobody_there() => learns_since = node_time::now(),
             Err(error) if error.is_forbidden() && node_time::since(learns_since) < RBAC_WARM_UP => {
             }
             told => return told,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     /// After a restart of the API servers, one request may succeed and the next reach a server that is still down.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn connection_errors_are_retried_but_refusals_are_not() {
         let unreachable = || kube::Error::Service("tls handshake eof".into());
         assert_eq!(asked(0, unreachable).await, (1, true));
@@ -158,7 +158,7 @@ mod tests {
 
     /// A proxy that has lost its API servers must not block `doctor --cluster` for minutes, whatever its `Retry-After`
     /// says.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn retries_end_after_half_a_minute() {
         let mut request = Request::new(Body::empty());
         let answer = Response::builder().status(503);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     /// A node can restart before the load balancer notices, and then gets requests before it has loaded the RBAC rules.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn forbidden_is_retried_briefly() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);
         let forbidden = || kube::Error::Api(Box::new(status.clone()));
@@ -180,7 +180,7 @@ mod tests {
         assert!(!asked(50, forbidden).await.1);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn rbac_warm_up_starts_when_the_server_answers() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);
         let times = Cell::new(0);

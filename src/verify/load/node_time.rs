@@ -27,9 +27,14 @@ pub fn on_host(span: Duration) -> Duration {
     span.saturating_mul(slowdown())
 }
 
+/// Returns the present, on the clock that a test can pause and advance.
+pub fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
 /// Returns how much of the nodes' time has passed since `earlier`.
 pub fn since(earlier: Instant) -> Duration {
-    earlier.elapsed() / slowdown()
+    now().saturating_duration_since(earlier) / slowdown()
 }
 
 /// Sleeps for a span of the nodes' time.

@@ -59,7 +59,7 @@ pub(crate) struct Fake {
 }
 
 /// The tests measure time: few at a time, or they slow one another down.
-static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(3);
+static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(6);
 
 #[derive(Default)]
 struct Store {
