@@ -122,14 +122,16 @@ pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, Co
     })
 }
 
-/// Completes the image of a cluster with host nodes or adopted nodes, which has only what earlier commands needed.
+/// Completes the cluster's image. It has only the parts for host nodes and for backups that earlier commands needed.
 fn build_missing_image(
     session: &Session,
     options: &Options,
 ) -> Result<Option<NodeImage>, CommandError> {
     let paths = session.paths(&session.cluster_name(LockMode::Look)?);
     let plan = Record::read(&paths)?.and_then(|record| {
-        let is_partial = |plan: &Plan| record.image.is_none() || plan.hosts().next().is_some();
+        let is_partial = |plan: &Plan| {
+            options.backup.is_some() || record.image.is_none() || plan.hosts().next().is_some()
+        };
         record.plan.clone().filter(is_partial)
     });
     let complete = |plan| session.image_for_up(&paths, &plan, false, options.backup.is_some());

@@ -33,10 +33,10 @@ kubeadm: { extraArgs: { apiServer: { profiling: \"false\" } } }
 
 /// After the lab is deleted, the last backup restores the cluster: its keys, its stored objects and its nodes. The long
 /// suite also restores a cluster whose nodes exist but whose control plane has lost every disk.
-pub fn backup_restores_everything(image: &NodeImage) -> Seen {
+pub fn backup_restores_everything(_: &NodeImage) -> Seen {
     let program = Program::new()?;
-    let (other, _) = age_key(program.directory()?, image, "other.txt")?;
-    let (key, recipient) = age_key(program.directory()?, image, "key.txt")?;
+    let (other, _) = age_key(program.directory()?, "other.txt")?;
+    let (key, recipient) = age_key(program.directory()?, "key.txt")?;
     let backup = format!("backup: {{ recipient: {recipient}, every: 1m, keep: 1 }}\n");
     program.write(&(file(CLUSTER) + &backup))?;
     program.down_after(brought_back(&program, &key, &other))
@@ -46,13 +46,8 @@ pub fn backup_restores_everything(image: &NodeImage) -> Seen {
 pub fn a_backup_recreates_the_cluster(program: &Program) -> Seen {
     program.is_as_planned()?;
     let directory = program.directory()?;
-    let [key, backup] = ["key.txt", "backup.age"].map(|name| directory.join(name));
-    let identity = program.says(&["ssh", "m1", "age-keygen"])?;
-    std::fs::write(&key, &identity)?;
-    let recipient = identity
-        .split_whitespace()
-        .find(|word| word.starts_with("age1"));
-    let recipient = recipient.ok_or("age-keygen printed no public key")?;
+    let backup = directory.join("backup.age");
+    let (key, recipient) = age_key(directory, "key.txt")?;
     let plain = std::fs::read_to_string(program.file()?)?;
     program.write(&format!("{plain}backup: {{ recipient: {recipient} }}\n"))?;
     let restored = back_up_and_recreate(program, &backup, &key);
@@ -82,14 +77,10 @@ fn back_up_and_recreate(program: &Program, backup: &Utf8Path, key: &Utf8Path) ->
 }
 
 /// Generates an age key in a directory. Returns the key file and its recipient.
-pub fn age_key(
-    directory: &Utf8Path,
-    image: &NodeImage,
-    name: &str,
-) -> Result<(Utf8PathBuf, String)> {
+pub fn age_key(directory: &Utf8Path, name: &str) -> Result<(Utf8PathBuf, String)> {
     let key = directory.join(name);
     let age = |words: &[&str]| {
-        let mut command = Command::new(image.root.join("usr/bin/age-keygen"));
+        let mut command = Command::new("age-keygen");
         command.args(words);
         says(command)
     };

@@ -124,9 +124,9 @@ const MOMENTS: [Moment; 9] = [
 ];
 
 /// Runs all cases on one cluster and writes a report.
-pub fn leader_lost_during_operations(image: &NodeImage) -> Seen {
+pub fn leader_lost_during_operations(_: &NodeImage) -> Seen {
     let program = Program::new()?;
-    let backup = backup(&program, image)?;
+    let backup = backup(&program)?;
     let file = |nodes| file(nodes) + &backup;
     program.write(&file(ONE))?;
     program.says(&["up"])?;

@@ -78,9 +78,9 @@ const AUTHORITIES: &str = "other authorities while the leader is lost";
 const NEW_NODES: &str = "an upgrade by new nodes while the leader is lost";
 
 /// Runs all operations on one cluster and writes a report.
-pub fn operations_killed_at_every_point(image: &NodeImage) -> Seen {
+pub fn operations_killed_at_every_point(_: &NodeImage) -> Seen {
     let program = Program::new()?;
-    let backup = backup(&program, image)?;
+    let backup = backup(&program)?;
     let file = |nodes| file(nodes) + &backup;
     program.write(&file(ONE))?;
     program.says(&["up"])?;
@@ -152,8 +152,8 @@ pub fn file(nodes: &str) -> String {
 }
 
 /// Generates an age key in regent's working directory, and returns the `backup` section for it.
-pub fn backup(program: &Program, image: &NodeImage) -> Result<String> {
-    let (_, recipient) = age_key(program.directory()?, image, "key.txt")?;
+pub fn backup(program: &Program) -> Result<String> {
+    let (_, recipient) = age_key(program.directory()?, "key.txt")?;
     Ok(format!("backup: {{ recipient: {recipient} }}\n"))
 }
 

@@ -42,10 +42,10 @@ const BACKUP: [&str; 5] = ["up", "--from", "released.age", "--identity", "key.tx
 
 /// The released binary makes a lab, a snapshot and a backup. The current one runs the lab and restores the snapshot without recreating a node,
 /// then restores the backup. Its `--json` results keep the released keys.
-pub fn a_released_lab_keeps_working(image: &NodeImage) -> Seen {
+pub fn a_released_lab_keeps_working(_: &NodeImage) -> Seen {
     let released = released_binary()?;
     let program = Program::new()?;
-    let (_, recipient) = age_key(program.directory()?, image, "key.txt")?;
+    let (_, recipient) = age_key(program.directory()?, "key.txt")?;
     program.write(&format!(
         "{}backup: {{ recipient: {recipient} }}\n",
         file(CLUSTER)

@@ -136,10 +136,15 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
         + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
 }
 
+fn has_backup_timer(node: &NodePlan) -> bool {
+    let [_, _, timer] = render::backup::FILES;
+    node.files.iter().any(|file| file.path == timer)
+}
+
 /// The script that starts the backup timer if it is planned, and otherwise removes it.
 fn apply_backup_timer(node: &NodePlan) -> String {
     let [script, service, timer] = render::backup::FILES;
-    let wanted = match node.files.iter().any(|file| file.path == timer) {
+    let wanted = match has_backup_timer(node) {
         true => "enable",
         false => "remove",
     };
@@ -165,6 +170,8 @@ pub(crate) async fn configure(
         .collect();
     if node.kind() == NodeKind::Host {
         host::add_tools(site, image, node).await?;
+    } else if node.kind().has_regent_image() && has_backup_timer(node) {
+        super::in_place::give(site, image, name, "age", "/usr/bin/age").await?;
     }
     host::push(site, name, &files).await?;
     let pin = super::server_defaults::pin_images(&site.plan, node);

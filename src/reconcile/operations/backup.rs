@@ -128,8 +128,8 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     }
 }
 
-/// Copies the script to a node, and returns the command that runs and then removes it. A host node also gets the
-/// script's binaries.
+/// Copies the script to a node, and returns the command that runs and then removes it. The node also gets the
+/// binaries that it lacks.
 ///
 /// The timer's copy is not used: an older regent may have installed it.
 async fn command(
@@ -137,9 +137,11 @@ async fn command(
     node: &NodeName,
     plan: &BackupPlan,
 ) -> Result<Command, ReconcileError> {
-    if !planned(site, node)?.kind().has_regent_image() {
-        adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
-    }
+    let lacking: &[&str] = match planned(site, node)?.kind().has_regent_image() {
+        true => &["age"],
+        false => &["age", "etcdctl", "etcdutl"],
+    };
+    adopted::lend(site, node, lacking).await?;
     let script = script_for(&site.plan.layout, &site.plan.cluster, &[], plan);
     let script = adopted::lent("backup", script.into());
     let session = session(site, node)?;

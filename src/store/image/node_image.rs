@@ -1,6 +1,6 @@
 //! The node image: the store's interface to the rest of regent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::{Architecture, Driver, KubernetesVersion, Source};
@@ -12,6 +12,7 @@ use super::lock::{Lock, LockError, Problem};
 use super::parts::{Parts, archive_name, parts};
 use super::recipe;
 use super::selection::Selector;
+use super::server::{HostPart, ServerSources};
 use crate::{DownloadError, Store, StoreError, StorePathError};
 
 /// The built store paths that a node needs.
@@ -166,7 +167,7 @@ impl ImageError {
 }
 
 /// Realises the node image for `version` and a kind of node in the store at `store`, building what is missing from
-/// source.
+/// source. It does not know the plan, so it includes the programs for backups.
 ///
 /// A package that the mirrors have dropped comes from Debian's snapshot archive. If that fails too and the lock file is
 /// the built-in one, the mirrors' current versions are recorded in the store and used from then on, unless
@@ -181,7 +182,19 @@ pub fn realise(
     events: &Events,
 ) -> Result<NodeImage, ImageError> {
     super::build_pins::ensure(store, version, events)?;
-    realise_parts(store, events, |lock| parts(lock, version, driver))
+    let mut image = realise_parts(store, events, |lock| parts(lock, version, driver))?;
+    let sources = ServerSources {
+        lock: &Selector::new(store).select()?.lock,
+        foreign: &BTreeMap::new(),
+        release: None,
+        version,
+    };
+    let backup = sources.part(HostPart::Backup, Architecture::Amd64)?;
+    let path = Store::open(store)?.realise(&backup, events)?;
+    image
+        .parts
+        .push((HostPart::Backup.name(Architecture::Amd64), path));
+    Ok(image)
 }
 
 /// Like [`realise`], for the parts that `derive` gives for a lock file.

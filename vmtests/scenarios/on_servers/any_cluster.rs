@@ -39,7 +39,7 @@ pub fn any_cluster_is_adopted_and_backed_up(image: &NodeImage) -> Seen {
     let recipient = servers.stage("key", || {
         fs::create_dir(directory.join("tools"))?;
         fs::copy(image.root.join("usr/bin/age"), directory.join("tools/age"))?;
-        Ok(age_key(directory, image, "key.txt")?.1)
+        Ok(age_key(directory, "key.txt")?.1)
     })?;
     let first = &servers.addresses().0[0];
     for (change, is_restorable, check) in STEPS {

@@ -142,7 +142,7 @@ pub fn adopted_cluster_is_only_described(image: &NodeImage) -> Seen {
     let files = "find /etc/kubernetes /var/backups -type f -exec sha256sum {} + | sort";
     let before = servers.on(0, files)?;
     is_adopted(&servers, &servers.addresses().0[0])?;
-    let (_, recipient) = age_key(servers.directory()?, image, "key.txt")?;
+    let (_, recipient) = age_key(servers.directory()?, "key.txt")?;
     let keys = format!("\nchanges: refused\nbackup: {{recipient: {recipient}}}\nname:");
     servers.edit("\nname:", &keys)?;
     servers.run("kubectl get nodes")?;

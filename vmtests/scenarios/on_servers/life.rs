@@ -135,7 +135,7 @@ pub(super) fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
         shell.env("BIN", image.root.join("usr/bin"));
         says(shell)
     };
-    let (_, recipient) = age_key(servers.directory()?, image, "key.txt")?;
+    let (_, recipient) = age_key(servers.directory()?, "key.txt")?;
     let backup = format!("\nbackup: {{recipient: {recipient}}}\nworkers:");
     servers.edit("\nworkers:", &backup)?;
     says(servers.command(&["up"])?)?;

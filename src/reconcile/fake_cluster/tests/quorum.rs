@@ -203,11 +203,13 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
     const AGE: &str = "#!/bin/sh\necho age-encryption.org/v1 >\"$4\"\n";
     const ETCDCTL: &str = "#!/bin/sh\ncase $* in *' save '*) echo snapshot >etcd.db ;; esac\n";
     let mut site = bench.site();
+    let image = site.lab.record().image.unwrap();
+    fs::write(image.root.join("usr/bin/age"), AGE).unwrap();
     for node in site.plan.control_plane() {
         let disk = bench.disk(node.name.as_str());
         let lent = disk.join(&LENT[1..]);
         fs::create_dir_all(&lent).unwrap();
-        regent_testing::write_scripts(&[(lent.join("age"), AGE), (lent.join("etcdctl"), ETCDCTL)]);
+        regent_testing::write_scripts(&[(lent.join("etcdctl"), ETCDCTL)]);
         fs::create_dir_all(disk.join("var/lib/etcd/member/snap")).unwrap();
         let manifest = disk.join("etc/kubernetes/manifests/kube-apiserver.yaml");
         fs::write(manifest, "image: kube-apiserver:v1.35.4\n").unwrap();

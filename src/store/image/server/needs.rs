@@ -38,6 +38,9 @@ impl Needs {
                 }
             }
         }
+        if needs.root && wanted.backup.is_some() {
+            needs.parts.insert((HostPart::Backup, LOCAL));
+        }
         if !needs.root {
             // For `regent kubectl`, and for kubeadm's list of images.
             needs.parts.insert((HostPart::Kubernetes, LOCAL));
@@ -72,9 +75,9 @@ impl Needs {
             needs.add(node, upgrade_parts(node));
             needs.add(node, &[HostPart::Backup, HostPart::Probe]);
         }
+        needs.parts.insert((HostPart::Backup, LOCAL));
         if !needs.root {
-            let local = [HostPart::Backup, HostPart::FlagCheck];
-            needs.parts.extend(local.map(|part| (part, LOCAL)));
+            needs.parts.insert((HostPart::FlagCheck, LOCAL));
         }
         needs
     }
@@ -136,7 +139,11 @@ impl Needs {
 fn is_in_root(part: HostPart) -> bool {
     !matches!(
         part,
-        HostPart::Tools | HostPart::Balancer | HostPart::CniPlugins | HostPart::EtcdPatch
+        HostPart::Tools
+            | HostPart::Balancer
+            | HostPart::CniPlugins
+            | HostPart::EtcdPatch
+            | HostPart::Backup
     )
 }
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent_model::config::{Architecture, Install, KubernetesVersion, MachineSpec, Source};
+use regent_model::config::{Architecture, Driver, Install, KubernetesVersion, MachineSpec, Source};
 use regent_model::event::Events;
 use regent_model::fixture::planned;
 use regent_model::plan::{NodeRole, Plan};
@@ -60,6 +60,26 @@ fn host_nodes_need_no_debian_root() {
             let name = input.name();
             assert!(!name.contains("-root-"), "{part:?} needs {name}");
         }
+    }
+}
+
+#[test]
+fn a_lab_gets_age_only_for_backups() {
+    let lock = Lock::built_in().unwrap();
+    let image = crate::image::parts(&lock, KubernetesVersion::default(), Driver::Lxc).unwrap();
+    let closure = Derivation::closure(&image.named());
+    assert!(!closure.iter().any(|part| part.name().contains("age-1.")));
+
+    let (lab, backup) = (planned(|_| {}), BTreeSet::from([HostPart::Backup]));
+    assert_eq!(kinds(&Needs::of(&lab, None)), BTreeSet::new());
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let with_backups = planned(|spec| spec.backup.recipient = Some(recipient.parse().unwrap()));
+    for needs in [
+        Needs::of(&with_backups, Some(&lab)),
+        Needs::for_command(&lab, None, &[HostPart::Backup]),
+        Needs::offline(&lab, None),
+    ] {
+        assert_eq!(kinds(&needs), backup);
     }
 }
 

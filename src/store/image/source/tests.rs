@@ -275,7 +275,7 @@ fn upstream_leaves_only_regent_s_small_tools_to_go() {
     let modules = modules.filter_map(|name| name.strip_prefix("go-modules-"));
     let mut modules: Vec<_> = modules.collect();
     modules.sort_unstable();
-    assert_eq!(modules, ["age-1.3.2", "bolt-canonical", "probe"]);
+    assert_eq!(modules, ["bolt-canonical", "probe"]);
 }
 
 #[test]
