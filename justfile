@@ -3,7 +3,10 @@
 # A root shell's PATH may have none of the toolchains that `setup` installs.
 export PATH := env("HOME", "/root") + "/.cargo/bin:/usr/local/go/bin:" + env("PATH")
 
-release_binary := env("CARGO_TARGET_DIR", "target") / "release/regent"
+target := env("CARGO_TARGET_DIR", "target")
+# `install`, `vmtest` and the tests share this build (docs/adr/0054). Only packages get an optimised one.
+binary := target / "debug/regent"
+release_binary := target / "release/regent"
 
 [private]
 default:
@@ -14,9 +17,13 @@ default:
 build *TARGETS:
     cargo test --locked --no-run {{ TARGETS }}
 
-# Install an optimised regent with its completions and man pages (root, unless PREFIX is yours)
-install PREFIX="/usr/local": release
-    .packaging/install {{ quote(release_binary) }} {{ quote(PREFIX) }}
+[private]
+binary:
+    cargo build --locked
+
+# Install regent with its completions and man pages (root, unless PREFIX is yours)
+install PREFIX="/usr/local": binary
+    .packaging/install {{ quote(binary) }} {{ quote(PREFIX) }}
 
 # Remove what `install` installed; labs and the store stay
 uninstall PREFIX="/usr/local":
@@ -35,9 +42,17 @@ try-package: package
 release:
     cargo build --release --locked
 
-# Cluster up, failover proven, report written, cluster down (root)
-vmtest *SCENARIOS: (build "--test" "vmtests")
-    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- {{ SCENARIOS }}
+# Cluster up, failover proven, report written, cluster down; or the scenarios with these words in their names (root)
+vmtest *SCENARIOS:
+    @{{ quote(just_executable()) }} {{ if SCENARIOS == "" { "failover" } else { "scenarios " + SCENARIOS } }}
+
+[private]
+failover: binary
+    @vmtests/failover {{ quote(binary) }}
+
+[private]
+scenarios +WORDS: (build "--test" "vmtests")
+    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- {{ WORDS }}
 
 # The scenarios of CI: the main one alone, then one for each capability, two at a time (root)
 e2e: (build "--test" "vmtests")
@@ -78,12 +93,12 @@ bench RUNS="3":
     cargo test --quiet --locked --test vmtests -- --bench {{ RUNS }}
 
 # The time of `up` with the file from `regent init`, as a ratio to a bare file (root)
-bench-init RUNS="3": (build "--test" "vmtests")
-    vmtests/bench-init target/debug/regent {{ RUNS }}
+bench-init RUNS="3": binary
+    vmtests/bench-init {{ quote(binary) }} {{ RUNS }}
 
 # The time of `up` with 20 workers, as a ratio to the default cluster (root, an idle machine)
-bench-scale RUNS="3" WORKERS="20": (build "--test" "vmtests")
-    vmtests/bench-scale target/debug/regent {{ RUNS }} {{ WORKERS }}
+bench-scale RUNS="3" WORKERS="20": binary
+    vmtests/bench-scale {{ quote(binary) }} {{ RUNS }} {{ WORKERS }}
 
 # The time and work of observing and planning 125, 250 and 500 nodes in memory
 bench-planning:
@@ -93,8 +108,8 @@ bench-planning:
 bench-tuning: (soak "fastest_is_timed_beside_fast")
 
 # The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
-bench-first-verdict VERSION="1.37": (build "--test" "vmtests")
-    vmtests/bench-first-verdict target/debug/regent {{ quote(VERSION) }}
+bench-first-verdict VERSION="1.37": binary
+    vmtests/bench-first-verdict {{ quote(binary) }} {{ quote(VERSION) }}
 
 # Build everything in the store again, for containers and machines, and compare the bits (root)
 reproduce:

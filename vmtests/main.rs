@@ -1,4 +1,4 @@
-//! Scenarios on real clusters. `just vmtest` runs the main one, `just e2e` those of CI, `just soak` the long suite.
+//! Scenarios on real clusters. `just vmtest WORD` runs some, `just e2e` those of CI, `just soak` the long suite.
 //!
 //! ```text
 //! export REGENT_VMTEST=1                     without it, only the runner's own tests run

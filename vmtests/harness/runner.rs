@@ -113,7 +113,7 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
     if !switched_on("REGENT_VMTEST") {
         runner_tests::run(&tally);
         println!("SKIPPED all scenarios: they create a lab, which takes minutes and needs root");
-        println!("`just vmtest` runs the main one, `just e2e` all; both set REGENT_VMTEST=1");
+        println!("`just vmtest WORD` runs some, `just e2e` those of CI; both set REGENT_VMTEST=1");
         tally.not_requested(chosen.len());
     } else if let Some(lacking) = lacking(needs()) {
         for scenario in &chosen {
