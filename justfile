@@ -4,7 +4,7 @@
 export PATH := env("HOME", "/root") + "/.cargo/bin:/usr/local/go/bin:" + env("PATH")
 
 target := env("CARGO_TARGET_DIR", "target")
-# `install`, `vmtest` and the tests share this build (docs/adr/0054). Only packages get an optimised one.
+# `install`, `vmtest` and the tests share this build (ADR 54). Only packages get an optimised one.
 binary := target / "debug/regent"
 release_binary := target / "release/regent"
 
@@ -67,8 +67,12 @@ versions *VERSIONS: (build "--test" "vmtests")
     {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak every_version_of_kubernetes
 
 # The tests that need no cluster, of every crate or of one: `just test verify`, `just test verify ledger`
-test CRATE="" *FILTERS: (build (if CRATE == "" { "--workspace" } else if CRATE == "regent" { "" } else { "--package regent-" + CRATE }))
-    RUST_TEST_THREADS="${RUST_TEST_THREADS:-8}" cargo test --quiet --locked --no-fail-fast {{ if CRATE == "" { "--workspace" } else if CRATE == "regent" { "" } else { "--package regent-" + CRATE } }} -- {{ FILTERS }}
+test CRATE="" *FILTERS: (run-tests (if CRATE == "" { "--workspace" } else { "--package regent" + replace("-" + CRATE, "-regent", "") }) FILTERS)
+
+# More at once than there are cores, since much of their time is waiting.
+[private]
+run-tests CRATES FILTERS: (build CRATES)
+    RUST_TEST_THREADS="${RUST_TEST_THREADS:-8}" cargo test --quiet --locked --no-fail-fast {{ CRATES }} -- {{ FILTERS }}
 
 # Promises broken on purpose, one by one: the verdict must notice each
 sabotage:

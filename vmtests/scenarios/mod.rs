@@ -64,7 +64,7 @@ use crate::harness::runner::{Scenario, suite};
 
 /// The scenarios of CI: one for each capability. The first is the main one.
 ///
-/// CI should take less than an hour, so repetitions and slow variants belong in [`crate::scenarios::soak`].
+/// CI should take about an hour, so repetitions and slow variants belong in [`crate::scenarios::soak`].
 pub const ALL: &[Scenario] = suite![
     Shared(failover_of_the_etcd_leader),
     Shared(up_again_changes_nothing),
