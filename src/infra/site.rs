@@ -76,6 +76,7 @@ pub enum SiteError {
 
 impl Site {
     /// Returns where the binaries and images of regent's own nodes came from, or `None` if there is no such node.
+    #[doc(hidden)]
     pub fn source(&self) -> Option<regent_model::config::Source> {
         let mut nodes = self.plan.nodes.iter();
         let has_image =

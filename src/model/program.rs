@@ -49,7 +49,7 @@ pub fn find(program: &str) -> Option<Utf8PathBuf> {
 
 static IS_REGENT: AtomicBool = AtomicBool::new(false);
 
-/// Declares that this executable passes its arguments to [`cli::run::run`](crate::cli::run::run), so that it can run a
+/// Declares that this executable passes its arguments to `regent::cli::run::run`, so that it can run a
 /// lab's services. Any other executable that embeds the library needs a `regent` binary next to it or in `PATH`.
 pub fn declare_regent() {
     IS_REGENT.store(true, Ordering::Relaxed);

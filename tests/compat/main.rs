@@ -7,6 +7,7 @@
 mod command_line;
 mod json_keys;
 mod json_output;
+mod layered_paths;
 mod library;
 mod public_items;
 mod stored;

@@ -61,6 +61,7 @@ impl Access<'_> {
     }
 
     /// Whether both lead to one cluster, judging by the CAs that they trust. False if either cannot be loaded.
+    #[doc(hidden)]
     pub async fn is_same_cluster(self, other: Access<'_>) -> bool {
         let own = self.config().await.ok().and_then(|it| it.root_cert);
         let others = other.config().await.ok().and_then(|it| it.root_cert);

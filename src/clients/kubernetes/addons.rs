@@ -48,6 +48,7 @@ impl Kubernetes {
     }
 
     /// Whether `kube-system` has this Service.
+    #[doc(hidden)]
     pub async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
         let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
         let found = api.get_opt(name).await;

@@ -227,6 +227,7 @@ const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 impl Kubernetes {
     /// Sends the dry runs to the cluster of a kubeconfig, and returns those that admission control rejects, in order.
+    #[doc(hidden)]
     pub async fn rejections(
         kubeconfig: &Utf8Path,
         writes: &[DryRun],
@@ -250,6 +251,7 @@ impl Kubernetes {
     }
 
     /// The writes that encrypt Secrets with a new key, for one Secret of each namespace.
+    #[doc(hidden)]
     pub async fn secret_rewrites(&self) -> Result<Vec<DryRun>, KubernetesError> {
         #[derive(Deserialize)]
         struct Named {

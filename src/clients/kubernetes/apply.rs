@@ -10,6 +10,7 @@ use super::{Kubernetes, KubernetesError, failed};
 
 impl Kubernetes {
     /// Returns the stored object with the kind, namespace and name of this one, if there is one.
+    #[doc(hidden)]
     pub async fn stored(&self, object: &Value) -> Result<Option<Value>, KubernetesError> {
         let (api, name) = self.api_of(object);
         match api.get(name).await {
@@ -21,6 +22,7 @@ impl Kubernetes {
     }
 
     /// Creates or updates an object by server-side apply.
+    #[doc(hidden)]
     pub async fn apply(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         let forced = PatchParams::apply("regent").force();
@@ -29,6 +31,7 @@ impl Kubernetes {
     }
 
     /// Deletes the object with the kind, namespace and name of this one, if there is one.
+    #[doc(hidden)]
     pub async fn delete_object(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         match api.delete(name, &DeleteParams::background()).await {
@@ -55,6 +58,7 @@ impl Kubernetes {
 impl KubernetesError {
     /// Whether a write may succeed later: its kind is not served yet, its namespace is still being deleted, or the
     /// control plane is busy.
+    #[doc(hidden)]
     pub fn may_pass(&self) -> bool {
         let Self::Request { source, .. } = self else {
             return false;

@@ -68,6 +68,7 @@ impl KubeadmSettings {
     }
 
     /// Reads it from a `ClusterConfiguration`.
+    #[doc(hidden)]
     pub fn read(configuration: &Value) -> Self {
         Self::said(configuration, &MANAGED_KEYS)
     }
@@ -235,6 +236,7 @@ impl Kubernetes {
     }
 
     /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
+    #[doc(hidden)]
     pub async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
         let text = self.config_value("kube-system", MAP, KEY).await?;
         Ok(text.as_deref().and_then(parsed).unwrap_or_default())

@@ -38,6 +38,7 @@ impl Leaving {
     }
 
     /// Reads the progress from a Node. A Node that was uncordoned since no longer counts as drained.
+    #[doc(hidden)]
     pub fn of(node: &Node) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let cordoned = node.spec.as_ref()?.unschedulable == Some(true);

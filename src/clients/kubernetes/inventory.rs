@@ -97,6 +97,7 @@ pub struct Evictable {
 
 impl Kubernetes {
     /// Reads the inventory.
+    #[doc(hidden)]
     pub async fn inventory(&self) -> Result<Inventory, KubernetesError> {
         let templates = async |path, kind| {
             let all = self.list_in_pages::<Workload>(path, "list workloads");

@@ -89,6 +89,7 @@ impl From<NodeStatus> for LabelsAndTaints {
 impl LabelsAndTaints {
     /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's
     /// defaults stay until it has marked the node.
+    #[doc(hidden)]
     pub fn before_marking(mut self) -> Option<Self> {
         self.labels.remove(CONTROL_PLANE);
         self.removed_labels.clear();
@@ -96,6 +97,7 @@ impl LabelsAndTaints {
     }
 
     /// Names the labels, annotations and taints that neither kubeadm nor Kubernetes sets by default.
+    #[doc(hidden)]
     pub fn customisations(&self) -> Vec<String> {
         let is_default = |key: &&String| {
             let key = key.trim_start_matches("beta.");
@@ -117,6 +119,7 @@ impl LabelsAndTaints {
     }
 
     /// Returns the keys of the annotations that are tied to the old machine, if the node now has another `address`.
+    #[doc(hidden)]
     pub fn invalid_at(&self, address: Ipv4Addr) -> Vec<String> {
         let old = self.address.as_ref();
         let Some(old) = old.filter(|old| **old != address.to_string()) else {
@@ -159,6 +162,7 @@ impl NodeStatus {
     }
 
     /// Sets the planned labels and taints, and kubeadm's on a control-plane node that is not schedulable.
+    #[doc(hidden)]
     pub fn bear(&mut self, node: &NodePlan) {
         let node = match node.role == NodeRole::ControlPlane && !node.schedulable {
             true => &closed(node.clone()),

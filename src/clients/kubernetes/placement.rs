@@ -57,6 +57,7 @@ pub(super) fn running_on(pod: &Pod) -> Option<&str> {
 
 impl Kubernetes {
     /// Lists pods in one namespace, or in all.
+    #[doc(hidden)]
     pub async fn placed_pods(
         &self,
         namespace: Option<&str>,
@@ -83,6 +84,7 @@ impl Kubernetes {
     }
 
     /// Returns the holder of a Lease, or none if there is no such Lease.
+    #[doc(hidden)]
     pub async fn held_lease(
         &self,
         namespace: &str,

@@ -128,6 +128,7 @@ fn check_pkcs10(pem: &[u8], node: &str, address: Ipv4Addr) -> Result<(), Request
 
 impl Kubernetes {
     /// Lists the pending CSRs for kubelets' serving certificates.
+    #[doc(hidden)]
     pub async fn serving_requests(&self) -> Result<Vec<ServingRequest>, KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let params = ListParams::default().fields(&format!("spec.signerName={SIGNER}"));
@@ -142,6 +143,7 @@ impl Kubernetes {
     }
 
     /// True if the requester's Node exists, and already did when the request was made.
+    #[doc(hidden)]
     pub async fn is_current(&self, request: &ServingRequest) -> Result<bool, KubernetesError> {
         let Some(name) = request.node() else {
             return Ok(false);
@@ -152,6 +154,7 @@ impl Kubernetes {
     }
 
     /// Approves a request that has passed [`ServingRequest::check`]. Fails if it has changed since it was listed.
+    #[doc(hidden)]
     pub async fn approve(&self, request: &ServingRequest) -> Result<(), KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let patch = Patch::Merge(json!({
@@ -171,6 +174,7 @@ impl Kubernetes {
     }
 
     /// Checks that the API server reaches a node's kubelet, as it must for `kubectl logs` and `kubectl exec`.
+    #[doc(hidden)]
     pub async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
         let what = failed("reach the kubelet");
         let request = http_get(&format!("/api/v1/nodes/{node}/proxy/healthz"));

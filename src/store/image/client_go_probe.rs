@@ -108,7 +108,7 @@ fn module() -> Result<ModuleRecipe, ImageError> {
 }
 
 /// Builds the image of the client-go probe for a plan's nodes, unless the store has it. Returns its archives.
-/// [`verify::run`](regent_verify::run) looks for them in the store that holds the cluster's node image.
+/// `regent::verify::run` looks for them in the store that holds the cluster's node image.
 ///
 /// # Errors
 /// When the lock file is unreadable, or the Go toolchain or modules cannot be fetched or built.

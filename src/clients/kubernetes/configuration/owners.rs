@@ -39,6 +39,7 @@ pub fn split_flags(component: &str, flags: &Value) -> (Vec<Value>, Vec<Value>) {
 
 impl KubeadmSettings {
     /// Whether these stored settings are what the plan asks for.
+    #[doc(hidden)]
     pub fn fits(&self, plan: &Plan) -> bool {
         let planned = Self::of(plan).ok();
         planned.is_none_or(|planned| planned.with_owners(self, plan) == *self)

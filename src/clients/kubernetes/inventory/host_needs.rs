@@ -306,6 +306,7 @@ pub fn volume_needs(volumes: &[Value]) -> Vec<String> {
 
 impl Kubernetes {
     /// Reads the objects whose pods may come to a new node.
+    #[doc(hidden)]
     pub async fn workloads(&self) -> Result<Workloads, KubernetesError> {
         let (inventory, daemon_sets, drivers) = futures::try_join!(
             self.inventory(),
@@ -320,6 +321,7 @@ impl Kubernetes {
     }
 
     /// Lists all DaemonSets.
+    #[doc(hidden)]
     pub async fn daemon_set_objects<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<Vec<T>, KubernetesError> {
@@ -328,6 +330,7 @@ impl Kubernetes {
     }
 
     /// Lists the Nodes with all their fields.
+    #[doc(hidden)]
     pub async fn node_objects(&self) -> Result<Vec<Value>, KubernetesError> {
         self.list_in_pages("/api/v1/nodes", "list the nodes").await
     }

@@ -78,6 +78,7 @@ impl Webhooks {
 
 impl Kubernetes {
     /// Reads the cluster's workloads, and returns their risks.
+    #[doc(hidden)]
     pub async fn risks(&self, now: Timestamp) -> Result<Vec<Risk>, KubernetesError> {
         let backends = async |kind: &str| {
             let resource = kind.to_ascii_lowercase();
