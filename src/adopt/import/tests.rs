@@ -9,7 +9,9 @@ use crate::inventory;
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/import");
 
 fn fixture(name: &str) -> String {
-    std::fs::read_to_string(format!("{FIXTURES}/{name}")).unwrap()
+    let text = std::fs::read_to_string(format!("{FIXTURES}/{name}")).unwrap();
+    // kind's paths start at the current directory, which for a test is its crate.
+    text.replace("tests/fixtures", "../../tests/fixtures")
 }
 
 fn here() -> Utf8PathBuf {
