@@ -3,6 +3,7 @@
 //! * `REGENT_FAILPOINT='join worker w1/after'` kills it right after that action, `…/before` right before it, and
 //!   `…/during:1500` 1500 ms after its start.
 //! * `each:FILE` kills it at the first point that the file does not list yet, after adding that point to the file.
+//! * `sample:N:SEED:FILE` is like `each`, for about one point in N. The seed decides which.
 //! * `list:FILE` never kills it, and adds every point that it reaches to the file.
 //!
 //! A CA rotation is not an action of `up`, but has a point after each of its steps, such as `show authorities
@@ -11,10 +12,12 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::num::NonZeroU8;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_store::Sha256;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Action;
@@ -43,6 +46,12 @@ enum Failpoints {
     At(String, Moment),
     /// At every point that this file does not list yet.
     Each(Utf8PathBuf),
+    /// Like `Each`, at the points of a sample.
+    Sample {
+        one_in: NonZeroU8,
+        seed: String,
+        file: Utf8PathBuf,
+    },
     /// Nowhere. The points are added to this file.
     List(Utf8PathBuf),
 }
@@ -62,6 +71,12 @@ impl Failpoints {
         match text.split_once(':') {
             Some(("each", file)) => return Some(Self::Each(file.into())),
             Some(("list", file)) => return Some(Self::List(file.into())),
+            Some(("sample", rest)) => {
+                let (one_in, rest) = rest.split_once(':')?;
+                let (seed, file) = rest.split_once(':')?;
+                let (one_in, seed, file) = (one_in.parse().ok()?, seed.to_owned(), file.into());
+                return Some(Self::Sample { one_in, seed, file });
+            }
             _ => {}
         }
         let (action, moment) = text.rsplit_once('/')?;
@@ -79,21 +94,31 @@ impl Failpoints {
         match self {
             Self::At(set, Moment::During(after)) if set == action => Some(*after),
             Self::At(..) => None,
-            Self::Each(_) | Self::List(_) => Some(DEFAULT_DELAY),
+            Self::Each(_) | Self::Sample { .. } | Self::List(_) => Some(DEFAULT_DELAY),
         }
     }
 
-    /// Whether to kill the process here. `each` and `list` also record the point.
+    /// Whether to kill the process here. `each`, `sample` and `list` also record the point.
     fn hit(&self, action: &str, moment: Moment) -> bool {
         match self {
             Self::At(set, when) => set == action && *when == moment,
             Self::Each(file) => append_if_new(file, &format!("{action}/{moment}")),
+            Self::Sample { one_in, seed, file } => {
+                let point = format!("{action}/{moment}");
+                is_sampled(&format!("{seed} {point}"), *one_in) && append_if_new(file, &point)
+            }
             Self::List(file) => {
                 append_if_new(file, &format!("{action}/{moment}"));
                 false
             }
         }
     }
+}
+
+/// Whether a text is among about one in `one_in`. Every run gives the same answer.
+fn is_sampled(text: &str, one_in: NonZeroU8) -> bool {
+    let hash = Sha256::of(text.as_bytes()).to_string();
+    u32::from_str_radix(&hash[..8], 16).is_ok_and(|number| number % u32::from(one_in.get()) == 0)
 }
 
 /// Appends a line unless the file has it. Returns whether it was appended.
@@ -156,6 +181,23 @@ mod tests {
         for bad in ["", "init m1", "init m1/while", "init m1/during:soon"] {
             assert_eq!(Failpoints::parse(bad), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn a_sample_depends_only_on_its_seed() {
+        let hits = |seed: &str| -> Vec<u32> {
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("passed");
+            let set = Failpoints::parse(&format!("sample:10:{seed}:{}", file.display())).unwrap();
+            let hit = |node: &u32| set.hit(&format!("start w{node}"), Moment::After);
+            let hits = (0..200).filter(hit).collect();
+            assert!(!(0..200).any(|node| hit(&node)), "a point is hit once");
+            hits
+        };
+        assert!((10..30).contains(&hits("a").len()), "{:?}", hits("a"));
+        assert_eq!(hits("a"), hits("a"));
+        assert_ne!(hits("a"), hits("b"));
+        assert_eq!(Failpoints::parse("sample:0:a:file"), None);
     }
 
     #[test]

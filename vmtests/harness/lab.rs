@@ -1,355 +1,384 @@
-//! Labs without Kubernetes, each owned by one scenario.
+//! Runs the `regent` binary with its own cluster and state directory. This tests what only a separate process can show,
+//! such as the effects of SIGKILL, a umask or environment variables.
 
-use std::error::Error;
-use std::process::{Command, ExitCode};
-use std::sync::Arc;
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{ClusterSpec, Driver, Memory};
-use regent::event::Events;
-use regent::infra::fault::{Impairment, Reach};
-use regent::infra::lab::residue::Snapshot;
-use regent::infra::lab::{Lab, LabPaths};
-use regent::infra::node::Node;
-use regent::infra::provider::{self, Boot, Fault, NodeMedia, Provider};
-use regent::plan::derive::{self, ReferencedFiles};
-use regent::plan::{NodePlan, Plan};
-use regent::store::image::NodeImage;
+use regent::infra::lab::{LabPaths, Snapshot};
 
 use crate::harness::cluster::Seen;
-use crate::scenarios::labs;
+use crate::harness::lab::{Result, State};
+use crate::harness::outside::{self, Outside, Side};
+use crate::harness::place;
+use crate::harness::process::{finish, finish_within, killed, refuses, said, says};
+use crate::harness::retry::Retries;
+use crate::harness::runner::in_full;
+use crate::scenarios::{expect, patiently};
 
-pub type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+/// The exit code for invalid arguments or an invalid configuration.
+pub const USAGE: i32 = 2;
 
-/// The boot timeouts for containers and for virtual machines. A container accepts SSH within 2 s. An emulated machine
-/// needs 20 s alone, and a minute next to two others. The rest is for a busy host.
-const BOOT: (Duration, Duration) = (Duration::from_secs(90), Duration::from_secs(420));
+/// The exit code for a machine that lacks a prerequisite.
+pub const LACKING: i32 = 3;
 
-/// The timeout for a script. Creating a one-node cluster takes 40 s on an idle machine.
-const SCRIPT: Duration = Duration::from_secs(300);
+/// The exit code for an operation that was refused or failed.
+pub const FAILED: i32 = 4;
 
-/// The timeout for cleanup. The kernel removes a network namespace some time after its last process exits, and gives no
-/// notification.
-const CLEARED: Duration = Duration::from_secs(60);
+/// The directory for evidence. It outlives the cluster, so that a failed scenario can be investigated.
+const EVIDENCE: &str = "evidence";
 
-/// A scenario's own state directory, and a record of the host's state before the scenario.
-pub struct State {
-    path: Utf8PathBuf,
-    before: Snapshot,
-    _directory: tempfile::TempDir,
+/// Two control-plane nodes, so that one joins as etcd's second member, and a worker.
+const CLUSTER: &str = "\
+apiVersion: regent/v1
+name: omicron
+hypervisor: { driver: lxc }
+controlPlane: { count: 2 }
+workers: { count: 1 }
+";
+
+/// A Deployment whose pods the scenarios observe.
+pub const APP: &str = "\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: app, namespace: default}
+spec:
+  replicas: 4
+  selector: {matchLabels: {app: app}}
+  template:
+    metadata: {labels: {app: app}}
+    spec: {containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\"}]}
+";
+
+/// Prints the UIDs, container IDs and restart counts of those pods.
+pub const PODS: [&str; 5] = [
+    "kubectl",
+    "get",
+    "pods",
+    "--selector=app=app",
+    "--output=jsonpath={range .items[*]}{.metadata.uid} {.status.containerStatuses[*].containerID} \
+     {.status.containerStatuses[*].restartCount};{end}",
+];
+
+/// Waits for the deployment `app`.
+pub const ROLLOUT: [&str; 5] = [
+    "kubectl",
+    "rollout",
+    "status",
+    "deployment/app",
+    "--timeout=180s",
+];
+
+/// The timeout for a verification. Under load, replacing a node takes up to two minutes.
+const LIMIT_UNDER_LOAD: Duration = Duration::from_secs(1200);
+
+/// The target time for deleting a cluster.
+const DOWN: Duration = Duration::from_secs(5);
+
+/// The `regent` binary with its own cluster.
+pub struct Program {
+    state: State,
+    /// The user's working directory, which holds `cluster.yaml`.
+    directory: tempfile::TempDir,
+    environment: Vec<(&'static str, String)>,
+    /// The directory of the [`Outside`] on whose host `regent` runs.
+    outside: Option<Utf8PathBuf>,
 }
 
-impl State {
+impl Program {
+    /// Writes the default `cluster.yaml`. Starts nothing.
     pub fn new() -> Result<Self> {
-        let directory = tempfile::tempdir()?;
-        let path = Utf8PathBuf::try_from(directory.path().to_owned())?;
-        let before = Snapshot::take(&path)?;
-        Ok(Self {
-            path,
-            before,
-            _directory: directory,
-        })
+        Self::with(CLUSTER)
     }
 
-    pub fn path(&self) -> &Utf8Path {
-        &self.path
-    }
-
-    pub fn lab(&self, plan: &Plan) -> LabPaths {
-        LabPaths::new(self.path(), &plan.cluster)
-    }
-
-    /// Deletes a lab and returns how long that took.
-    pub fn down(&self, plan: &Plan) -> Result<Duration> {
-        let begun = Instant::now();
-        Lab::down(&self.lab(plan), &Events::none())?;
-        Ok(begun.elapsed())
-    }
-
-    /// Fails if the host differs from its recorded state.
-    pub fn nothing_is_left(&self) -> Result {
-        let deadline = Instant::now() + CLEARED;
-        loop {
-            let left = self.before.difference(&Snapshot::take(self.path())?);
-            if left.is_empty() {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(format!("not as before:\n{}", left.join("\n")).into());
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-}
-
-impl Drop for State {
-    /// Deletes the labs that a failed scenario left, because nothing else knows about them.
-    fn drop(&mut self) {
-        let labs = self.path().join("labs").read_dir_utf8();
-        for lab in labs.into_iter().flatten().flatten() {
-            let Ok(cluster) = lab.file_name().parse() else {
-                continue;
-            };
-            if let Err(error) = Lab::down(&LabPaths::new(self.path(), &cluster), &Events::none()) {
-                println!("the lab {} stays behind: {error}", lab.path());
-            }
-        }
-    }
-}
-
-/// Returns the plan of the default cluster with this name.
-pub fn planned(cluster: &str) -> Result<Plan> {
-    let spec = ClusterSpec::new(cluster.parse()?);
-    Ok(derive::plan(&spec, Driver::Lxc, ReferencedFiles::default()))
-}
-
-/// Returns a plan of minimal virtual machines: a load balancer, control-plane nodes and a worker.
-pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
-    let mut spec = ClusterSpec::new(cluster.parse()?);
-    (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
-    (spec.control_plane.cpus, spec.workers.cpus) = (1, 1);
-    (spec.control_plane.memory, spec.workers.memory) = (Memory::gib(1), Memory::gib(1));
-    Ok(derive::plan(
-        &spec,
-        Driver::Qemu,
-        ReferencedFiles::default(),
-    ))
-}
-
-/// Returns a plan of virtual machines with one control-plane node and a load balancer.
-pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
-    let mut spec = ClusterSpec::new(cluster.parse()?);
-    (spec.control_plane.count, spec.workers.count) = (1, 0);
-    Ok(derive::plan(
-        &spec,
-        Driver::Qemu,
-        ReferencedFiles::default(),
-    ))
-}
-
-/// A lab with a connection to its libvirt.
-pub struct Running {
-    pub lab: Lab,
-    pub provider: Arc<dyn Provider>,
-    /// Tells in-node faults what kind of nodes the lab has.
-    pub reach: Reach,
-    image: NodeImage,
-    runtime: tokio::runtime::Runtime,
-}
-
-impl Running {
-    /// Enters the lab, connects, and starts its network.
-    pub fn start(state: &Utf8Path, plan: &Plan, image: &NodeImage) -> Result<Self> {
-        let lab = Lab::enter(&LabPaths::new(state, &plan.cluster), plan, &Events::none())?;
-        let runtime = lab.runtime()?;
-        let provider = runtime.block_on(provider::connect(&lab, plan, &Events::none()))?;
-        runtime.block_on(provider.ensure_network())?;
-        let image = image.clone();
-        Ok(Self {
-            lab,
-            provider,
-            reach: Reach::Lab {
-                driver: match image.machine {
-                    None => Driver::Lxc,
-                    Some(_) => Driver::Qemu,
-                },
-                spared: plan.network.gateway,
-            },
-            image,
-            runtime,
-        })
-    }
-
-    /// Starts the node and waits until it accepts SSH. Returns true if it was not running.
-    pub fn boot(&self, node: &NodePlan) -> Result<bool> {
-        let started = self.switch_on(node)?;
-        self.answers(node)?;
-        Ok(started)
-    }
-
-    /// Starts the node. Returns true if it was not running.
-    pub fn switch_on(&self, node: &NodePlan) -> Result<bool> {
-        let media = NodeMedia {
-            boot: Boot::of(&self.image, node),
-            host: self.lab.secrets().hosts[&node.name].clone(),
-            authorized: self.lab.secrets().client.public.clone(),
+    /// Like `new`, with a custom `cluster.yaml`.
+    pub fn with(cluster: &str) -> Result<Self> {
+        let program = Self {
+            state: State::new()?,
+            directory: tempfile::tempdir()?,
+            environment: Vec::new(),
+            outside: None,
         };
-        Ok(self.on(self.provider.ensure_node(node, &media))?)
+        evidence_stays(program.directory()?)?;
+        program.write(cluster)?;
+        Ok(program)
     }
 
-    /// Waits until the node accepts SSH.
-    pub fn answers(&self, node: &NodePlan) -> Result {
-        let ssh = self.ssh(node)?;
-        let patience = match self.image.machine {
-            None => BOOT.0,
-            Some(_) => BOOT.1,
+    /// Makes `regent` run on a simulated host, which reaches nothing but its outside.
+    pub fn on(mut self, outside: &Outside) -> Self {
+        self.outside = Some(outside.directory().to_owned());
+        self
+    }
+
+    /// Sets these variables for every command.
+    pub fn environment(mut self, variables: Vec<(&'static str, String)>) -> Self {
+        self.environment = variables;
+        self
+    }
+
+    /// Deletes the cluster, whether the scenario passed or failed, and returns the scenario's result.
+    pub fn down_after(&self, told: Seen) -> Seen {
+        self.down()?;
+        told
+    }
+
+    /// Replaces the contents of `cluster.yaml`.
+    pub fn write(&self, cluster: &str) -> Result {
+        Ok(std::fs::write(self.file()?, cluster)?)
+    }
+
+    /// Returns the path of `cluster.yaml`.
+    pub fn file(&self) -> Result<Utf8PathBuf> {
+        Ok(self.directory()?.join("cluster.yaml"))
+    }
+
+    /// Returns the directory in which `regent` runs and writes its output files.
+    pub fn directory(&self) -> Result<&Utf8Path> {
+        Ok(self.directory.path().try_into()?)
+    }
+
+    /// Returns the lab's paths.
+    pub fn paths(&self) -> Result<LabPaths> {
+        let named = regent::ops::cluster_file::head(&self.file()?).map(|head| head.name);
+        let name = named.or_else(|_| "omicron".parse())?;
+        Ok(LabPaths::new(self.state.path(), &name))
+    }
+
+    /// Fails if a twin of the cluster still exists.
+    pub fn has_no_twin(&self) -> Result {
+        let left = self.refuses(&["--twin", "status"], FAILED)?;
+        expect(left.contains("no lab"), left)
+    }
+
+    /// Writes `other.yaml`: the default `cluster.yaml` with `from` replaced by `to`.
+    pub fn other_file(&self, from: &str, to: &str) -> Result<Utf8PathBuf> {
+        let path = self.directory()?.join("other.yaml");
+        expect(CLUSTER.contains(from), format!("`{from}` in the file"))?;
+        std::fs::write(&path, CLUSTER.replace(from, to))?;
+        Ok(path)
+    }
+
+    /// Builds the command `regent -f FILE ARGS…`.
+    pub fn command(&self, args: &[&str]) -> Result<Command> {
+        self.command_with(&self.file()?, args)
+    }
+
+    /// Like `command`, with another configuration file.
+    pub fn command_with(&self, file: &Utf8Path, args: &[&str]) -> Result<Command> {
+        let (_, store) = place::directories();
+        let regent = env!("CARGO_BIN_EXE_regent");
+        let mut command = match &self.outside {
+            Some(directory) => outside::command(directory, Side::Host, regent),
+            None => Command::new(regent),
         };
-        let answer = self
-            .runtime
-            .spawn(async move { ssh.wait_reachable(patience).await });
-        let Err(error) = self.runtime.block_on(answer)? else {
-            return Ok(());
-        };
-        let console = self.on(self.provider.console(&node.name));
-        Err(format!("{error}\n{}", console.unwrap_or_default()).into())
-    }
-
-    /// Runs a script on the node.
-    pub fn run(&self, node: &NodePlan, script: &str) -> Result<String> {
-        let script = self.ssh(node)?.script(script).deadline(SCRIPT);
-        let output = self.runtime.spawn(script.run());
-        Ok(self.runtime.block_on(output)??)
-    }
-
-    /// Injects a fault. Returns the time elapsed since just before the injection.
-    pub fn inject(&self, node: &NodePlan, fault: Fault) -> Result<Duration> {
-        Ok(self.on(self.provider.inject(&node.name, fault))?.elapsed())
-    }
-
-    /// Heals the node and waits until it accepts SSH. Returns how long that took.
-    pub fn heal(&self, node: &NodePlan) -> Result<Duration> {
-        let begun = Instant::now();
-        self.on(self.provider.heal(&node.name))?;
-        self.answers(node)?;
-        Ok(begun.elapsed())
-    }
-
-    /// Waits until the node accepts SSH and reports a boot ID other than `before`.
-    pub fn answers_anew(&self, node: &NodePlan, before: &str) -> Result {
-        let begun = Instant::now();
-        loop {
-            self.answers(node)?;
-            // The old boot may still accept a connection and then drop it.
-            match self.run(node, "cat /proc/sys/kernel/random/boot_id") {
-                Ok(boot) if boot != before => return Ok(()),
-                seen if begun.elapsed() > BOOT.1 => {
-                    return Err(format!("{}: no new boot, last {seen:?}", node.name).into());
-                }
-                _ => std::thread::sleep(Duration::from_millis(500)),
-            }
-        }
-    }
-
-    /// Applies an impairment to a running node.
-    pub fn impair(&self, node: &NodePlan, impairment: Impairment) -> Result {
-        let (ssh, reach) = (self.ssh(node)?, self.reach);
-        let imposed = self
-            .runtime
-            .spawn(async move { impairment.impose(&ssh, reach).await });
-        Ok(self.runtime.block_on(imposed)??)
-    }
-
-    /// Returns the reason if the node's kernel does not support the impairment.
-    pub fn lacking(&self, node: &NodePlan, impairment: Impairment) -> Result<Option<&'static str>> {
-        let (ssh, reach) = (self.ssh(node)?, self.reach);
-        let asked = self
-            .runtime
-            .spawn(async move { impairment.lacking(&ssh, reach).await });
-        Ok(self.runtime.block_on(asked)?)
-    }
-
-    /// Returns true if the impairment is observed to be in effect.
-    pub fn shows(&self, node: &NodePlan, impairment: Impairment) -> Result<bool> {
-        let (ssh, reach) = (self.ssh(node)?, self.reach);
-        let seen = self
-            .runtime
-            .spawn(async move { impairment.seen(&ssh, reach).await });
-        let (_, holds) = self.runtime.block_on(seen)??;
-        Ok(holds)
-    }
-
-    /// Removes the node's impairment.
-    pub fn lift(&self, node: &NodePlan) -> Result {
-        let (ssh, reach) = (self.ssh(node)?, self.reach);
-        let lifted = self
-            .runtime
-            .spawn(async move { Impairment::lift(&ssh, reach).await });
-        Ok(self.runtime.block_on(lifted)??)
-    }
-
-    pub fn boot_identity(&self, node: &NodePlan) -> Result<Option<String>> {
-        Ok(self.on(self.provider.boot_identity(&node.name))?)
-    }
-
-    /// Runs a future in the lab's network. Returns `None` if it takes over three seconds.
-    pub fn within<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<Option<T>> {
-        let limit = Duration::from_secs(3);
-        let work = self
-            .runtime
-            .spawn(async move { tokio::time::timeout(limit, work).await });
-        Ok(self.runtime.block_on(work)?.ok())
-    }
-
-    /// Blocks on a future that needs no connection to a node.
-    pub fn on<F: Future>(&self, future: F) -> F::Output {
-        self.runtime.block_on(future)
-    }
-
-    fn ssh(&self, node: &NodePlan) -> Result<Node> {
-        let secrets = self.lab.secrets();
-        let host = &secrets.hosts[&node.name];
-        Ok(Node::new(&node.name, node.address, &secrets.client, host)?)
-    }
-}
-
-/// Returns the PID of the process that holds a private lab's namespaces.
-pub fn holder(paths: &LabPaths) -> Result<u64> {
-    let record: serde_json::Value = serde_json::from_slice(&std::fs::read(paths.record())?)?;
-    record["connection"]["holder"]["pid"]
-        .as_u64()
-        .ok_or_else(|| "the lab has no holder on record".into())
-}
-
-/// A part of a scenario that runs in a separate process: this test binary, with the part selected by an environment
-/// variable.
-#[derive(Debug, Clone, Copy)]
-pub enum Part {
-    /// Runs `up`, so that the scenario can kill it.
-    Up,
-    /// The steps of [`labs::case_foreign`] that run as a user of the shared libvirt.
-    Guest,
-}
-
-const PART: &str = "REGENT_VMTEST_PART";
-const STATE: &str = "REGENT_VMTEST_STATE";
-const IMAGE: [&str; 2] = ["REGENT_VMTEST_ROOT", "REGENT_VMTEST_CONTAINERD"];
-
-impl Part {
-    /// Sets the environment of `command`, which must run this test binary, to select this part.
-    pub fn set(self, command: &mut Command, state: &Utf8Path, image: &NodeImage) {
-        command.env(PART, format!("{self:?}")).env(STATE, state);
         command
-            .env(IMAGE[0], &image.root)
-            .env(IMAGE[1], &image.containerd);
+            .args(["-f", file.as_str()])
+            .args(args)
+            .current_dir(self.directory()?)
+            .stdin(Stdio::null())
+            .envs(self.environment.iter().cloned())
+            .env("REGENT_STATE", self.state.path())
+            .env("REGENT_STORE", store);
+        Ok(command)
     }
 
-    /// Runs the part that the environment selects. Returns `None` if it selects none.
-    pub fn play() -> Option<ExitCode> {
-        let variable = |name| std::env::var(name).unwrap_or_default();
-        std::env::var_os(PART)?;
-        let [root, containerd] = IMAGE.map(|name| variable(name).into());
-        let image = NodeImage {
-            root,
-            containerd,
-            machine: None,
-            parts: vec![],
+    /// Puts everything that `cluster.yaml` needs into the store. A source build takes far longer than other commands.
+    pub fn build(&self) -> Result {
+        let mut build = self.command(&["store", "build"])?;
+        build.env("REGENT_KEEP_CACHES", "1");
+        let built = finish_within(build, Duration::from_secs(45 * 60))?;
+        expect(built.status.success(), said(&built))
+    }
+
+    /// Runs `regent` to completion.
+    pub fn regent(&self, args: &[&str]) -> Result<Output> {
+        finish(self.command(args)?)
+    }
+
+    /// Runs `regent`, requires success, and returns its standard output.
+    pub fn says(&self, args: &[&str]) -> Result<String> {
+        says(self.command(args)?)
+    }
+
+    /// Runs `regent`, requires the exit code `code`, and returns all its output.
+    pub fn refuses(&self, args: &[&str], code: i32) -> Result<String> {
+        refuses(self.command(args)?, code)
+    }
+
+    /// Runs `regent` with a failpoint (`REGENT_FAILPOINT`).
+    pub fn with_failpoint(&self, args: &[&str], point: &str) -> Result<Output> {
+        let mut command = self.command(args)?;
+        command.env("REGENT_FAILPOINT", point);
+        finish(command)
+    }
+
+    /// Runs `regent` and requires that it kills itself at the failpoint.
+    pub fn dies_at(&self, args: &[&str], point: &str) -> Result {
+        let ended = self.with_failpoint(args, point)?;
+        let told = format!("killed at {point}, not {}", said(&ended));
+        expect(killed(&ended), told)
+    }
+
+    /// Creates a ConfigMap, with retries.
+    pub fn note(&self, name: &str) -> Result {
+        note(name, |args| self.says(args))
+    }
+
+    /// Tries once to create a ConfigMap. Returns true on success.
+    pub fn stores(&self, name: &str) -> Result<bool> {
+        let store = ["kubectl", "create", "configmap", name];
+        let output = self.regent(&[&store[..], &["--request-timeout=3s"]].concat())?;
+        Ok(output.status.success())
+    }
+
+    /// Runs a script under load and returns the verdict, which must be `pass`. In the script, `@regent` stands for
+    /// `regent -f FILE`.
+    pub fn passes_during(&self, file: &Utf8Path, script: &str) -> Result<serde_json::Value> {
+        self.passes(&["verify", "--json", "--during", &at(file, script)])
+    }
+
+    /// Runs a verification and returns the verdict, which must be `pass`.
+    pub fn passes(&self, args: &[&str]) -> Result<serde_json::Value> {
+        passes(|| self.command(args))
+    }
+
+    /// Runs a verification and returns the verdict without checking it.
+    pub fn judged(&self, args: &[&str]) -> Result<serde_json::Value> {
+        judged(|| self.command(args))
+    }
+
+    /// Applies a manifest that has a deployment `app`, and waits until that is rolled out.
+    pub fn deploys(&self, manifest: &str) -> Result {
+        deploy(manifest, self.directory()?, |args| self.says(args))
+    }
+
+    /// Fails unless all these ConfigMaps exist.
+    pub fn keeps(&self, names: &[String]) -> Result {
+        let there = self.says(&["kubectl", "get", "configmaps", "--output", "name"])?;
+        let missing = |name: &&String| {
+            !there
+                .lines()
+                .any(|line| line.ends_with(&format!("/{name}")))
         };
-        let state = variable(STATE);
-        let result: Seen = match variable(PART).as_str() {
-            "Up" => labs::up(&image, state.as_str().into()),
-            "Guest" => labs::guest(&image),
-            _ => return None,
-        };
-        Some(match result {
-            Ok(_) => ExitCode::SUCCESS,
-            Err(error) => {
-                eprintln!("{error}");
-                ExitCode::FAILURE
-            }
+        let missing: Vec<_> = names.iter().filter(missing).collect();
+        expect(missing.is_empty(), format!("{missing:?} in {there}"))
+    }
+
+    /// Returns the output of `status --json`.
+    pub fn status(&self) -> Result<serde_json::Value> {
+        Ok(serde_json::from_str(&self.says(&["status", "--json"])?)?)
+    }
+
+    /// Fails unless every health check passes. Retries, because `status` gives etcd 0.7 s, then 2 s, and a busy machine
+    /// sometimes needs longer.
+    pub fn is_healthy(&self) -> Result {
+        patiently(|| {
+            let status = self.status()?;
+            let checks = status["checks"].as_array().ok_or("no checks")?;
+            let mut missing = checks.iter().map(|check| &check["missing"]);
+            let healthy = !checks.is_empty() && missing.all(serde_json::Value::is_null);
+            expect(healthy, format!("every check holds: {status}"))
         })
+    }
+
+    /// Checks that the previous scenario left nothing to repair. Creates the cluster if it does not exist.
+    pub fn is_as_planned(&self) -> Result {
+        let begins = !self.paths()?.root().exists();
+        let up = self.says(&["up", "--json"])?;
+        let unchanged = up.contains(r#""up":"unchanged""#);
+        expect(
+            begins || unchanged,
+            format!("nothing to repair before it: {up}"),
+        )
+    }
+
+    /// Deletes the cluster and checks that nothing is left. Returns how long `down` took.
+    pub fn down(&self) -> Result<Duration> {
+        let begun = Instant::now();
+        self.says(&["down"])?;
+        let took = begun.elapsed();
+        self.state.nothing_is_left()?;
+        Ok(took)
+    }
+
+    /// Deletes the snapshots, then the cluster. The long suite also requires `down` to finish within seconds, whatever
+    /// has run on the cluster.
+    pub fn down_at_once(&self) -> Seen {
+        let paths = self.paths()?;
+        for snapshot in Snapshot::all(&paths).0 {
+            Snapshot::remove(&paths, &snapshot.name)?;
+        }
+        let took = self.down()?;
+        expect(
+            took < DOWN || !in_full(),
+            format!("within {DOWN:?}, not {took:.1?}"),
+        )?;
+        Ok(format!("{took:.1?}"))
+    }
+}
+
+/// Replaces `@regent` in a script with `regent -f FILE`.
+pub fn at(file: &Utf8Path, script: &str) -> String {
+    let regent = format!("{} -f {file}", env!("CARGO_BIN_EXE_regent"));
+    script.replace("@regent", &regent)
+}
+
+/// Creates a ConfigMap through `regent`, with retries. `AlreadyExists` counts as success, because an unacknowledged
+/// attempt may have created it.
+pub fn note(name: &str, regent: impl Fn(&[&str]) -> Result<String>) -> Result {
+    let timeout = "--request-timeout=3s";
+    let create = ["kubectl", timeout, "create", "configmap", name];
+    patiently(|| match regent(&create) {
+        Err(error) if !error.to_string().contains("AlreadyExists") => Err(error),
+        _ => Ok(()),
+    })
+}
+
+/// Applies a manifest through `regent`, and waits until its Deployment `app` is rolled out.
+pub fn deploy(
+    manifest: &str,
+    directory: &Utf8Path,
+    regent: impl Fn(&[&str]) -> Result<String>,
+) -> Result {
+    let path = directory.join("app.yaml");
+    std::fs::write(&path, manifest)?;
+    regent(&["kubectl", "apply", "--filename", path.as_str()])?;
+    regent(&ROLLOUT).map(drop)
+}
+
+/// Links `evidence` in this directory to the permanent evidence directory, so that the evidence survives cleanup.
+pub fn evidence_stays(directory: &Utf8Path) -> Result {
+    std::fs::create_dir_all(EVIDENCE)?;
+    let evidence = std::path::absolute(EVIDENCE)?;
+    Ok(std::os::unix::fs::symlink(
+        evidence,
+        directory.join(EVIDENCE),
+    )?)
+}
+
+/// Runs a verification and returns the verdict, which must be `pass`.
+pub fn passes(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value> {
+    let verdict = judged(command)?;
+    let passed = verdict["verdict"] == "pass";
+    expect(passed, format!("a pass: {}", verdict["reasons"]))?;
+    Ok(verdict)
+}
+
+/// Runs a verification and returns its verdict. A void run is retried, unless its command has already changed the cluster:
+/// a second run would find nothing to do, and prove nothing.
+pub fn judged(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value> {
+    let mut retries = Retries::default();
+    loop {
+        let verify = finish_within(command()?, LIMIT_UNDER_LOAD)?;
+        let said = String::from_utf8_lossy(&verify.stdout);
+        let verdict = match said.lines().last().map(str::parse::<serde_json::Value>) {
+            Some(Ok(verdict)) if verdict["verdict"].is_string() => verdict,
+            _ => return Err(format!("no verdict: {}", self::said(&verify)).into()),
+        };
+        let ruling = serde_json::from_value(verdict["verdict"].clone())?;
+        let repeatable = verdict["phases"]["fault_us"].is_null() || verdict["operation"].is_null();
+        if !(repeatable && retries.again(ruling, &verdict["reasons"])) {
+            return Ok(verdict);
+        }
     }
 }
