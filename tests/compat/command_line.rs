@@ -7,7 +7,7 @@ use regent::cli::args::Cli;
 use serde_json::Value;
 
 use crate::json_output::regent;
-use crate::{Scratch, text};
+use crate::{RELEASES, Scratch, text};
 
 /// Marks a line that restricts users. For these lines removals pass and additions fail.
 const REQUIRED: &str = " is required";
@@ -92,7 +92,11 @@ fn facts(arg: &Arg) -> Vec<String> {
 
 #[test]
 fn released_commands_and_flags_exist() {
-    let (released, current) = (text("command-line.txt"), interface());
+    RELEASES.into_iter().for_each(commands_and_flags_exist);
+}
+
+fn commands_and_flags_exist(release: &str) {
+    let (released, current) = (text(&format!("{release}command-line.txt")), interface());
     let released: BTreeSet<_> = released.lines().map(str::to_owned).collect();
     assert!(released.contains("regent -f reads $REGENT_FILE"));
 
@@ -149,8 +153,13 @@ fn schema_keys(root: &Value, schema: &Value, path: &str, keys: &mut BTreeSet<Str
 
 #[test]
 fn released_cluster_yaml_keys_exist() {
+    RELEASES.into_iter().for_each(cluster_yaml_keys_exist);
+}
+
+fn cluster_yaml_keys_exist(release: &str) {
+    let released = text(&format!("{release}cluster.schema.json")).into_bytes();
     let current = regent(&Scratch::new(), &["schema"]).stdout;
-    let [released, current] = [text("cluster.schema.json").into_bytes(), current].map(|text| {
+    let [released, current] = [released, current].map(|text| {
         let schema: Value = serde_json::from_slice(&text).unwrap();
         let mut keys = BTreeSet::new();
         schema_keys(&schema, &schema, "", &mut keys);

@@ -6,12 +6,19 @@ use std::mem::discriminant;
 
 use serde_json::Value;
 
-/// Fails if the last line of `output` lacks a key of the released result `json/NAME.json`, or has it with another type.
+/// Fails if the last line of `output` lacks a key of a released result `json/NAME.json`, or has it with another type.
 pub(crate) fn check(name: &str, output: &str) -> Result<(), Box<dyn Error>> {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released/json");
-    let released = std::fs::read_to_string(format!("{directory}/{name}.json"))?;
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released");
+    let files = [".", "97d9e291"].map(|release| format!("{directory}/{release}/json/{name}.json"));
+    let released = Vec::from_iter(files.iter().flat_map(std::fs::read_to_string));
+    if released.is_empty() {
+        return Err(format!("no release has the result {name}").into());
+    }
     let current = output.lines().last().unwrap_or_default();
-    let lost = lost(&released.parse()?, &current.parse()?);
+    let mut lost = BTreeSet::new();
+    for released in released {
+        lost.extend(self::lost(&released.parse()?, &current.parse()?));
+    }
     match lost.is_empty() {
         true => Ok(()),
         false => Err(format!("{name}: {lost:?} missing or of another type in {current}").into()),

@@ -1,4 +1,4 @@
-//! Released `--json` keys and exit codes, as far as they need no cluster. The scenario `a_released_lab_keeps_working` checks the others.
+//! Released `--json` keys and exit codes, as far as they need no cluster. The journey `released` checks the others.
 
 use std::fs;
 use std::process::Output;
@@ -10,7 +10,7 @@ use regent::recipe::{Preview, RunSoFar};
 use serde_json::{Value, json};
 
 use crate::json_keys::{check, lost};
-use crate::{Scratch, fixture, plan, text};
+use crate::{RELEASES, Scratch, fixture, plan, text};
 
 /// Runs regent in a directory, with an empty environment.
 pub(crate) fn regent(scratch: &Scratch, args: &[&str]) -> Output {
@@ -67,7 +67,7 @@ fn commands_on_files_keep_their_keys() {
 #[test]
 fn commands_on_released_evidence_keep_their_keys() {
     let scratch = Scratch::new();
-    let run = scratch.evidence();
+    let run = scratch.evidence(RELEASES[1]);
     let run = run.as_str();
     keeps_keys(&scratch, "verify", &["verify", "--judge", run], 0);
     keeps_keys(

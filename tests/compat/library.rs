@@ -69,6 +69,6 @@ fn a_program_goes_from_a_file_to_actions_and_from_evidence_to_a_verdict() {
     assert!(next.refusals.is_empty());
     assert!(next.actions.contains(&Action::Start("m1".parse().unwrap())));
 
-    let evidence = Evidence::read(&Scratch::new().evidence()).unwrap();
+    let evidence = Evidence::read(&Scratch::new().evidence("")).unwrap();
     assert_eq!(verify::judge(&evidence).verdict, Ruling::Pass);
 }

@@ -21,6 +21,9 @@ use regent::lab::LabPaths;
 use regent::plan::Plan;
 use regent::spec::{Driver, DriverDecision, Machine};
 
+/// The prefixes of the fixtures of release 0.1.0 and of commit `97d9e291`.
+const RELEASES: [&str; 2] = ["", "97d9e291/"];
+
 fn fixture(name: &str) -> Utf8PathBuf {
     Utf8Path::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -68,12 +71,13 @@ impl Scratch {
         paths
     }
 
-    /// Unpacks the released evidence.
-    fn evidence(&self) -> Utf8PathBuf {
+    /// Unpacks a release's evidence.
+    fn evidence(&self, release: &str) -> Utf8PathBuf {
         let directory = self.path().join("run");
         fs::create_dir(&directory).unwrap();
         let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(fixture("evidence.tar.gz"));
+        tar.arg("-xzf")
+            .arg(fixture(&format!("{release}evidence.tar.gz")));
         assert!(tar.current_dir(&directory).status().unwrap().success());
         directory
     }

@@ -9,9 +9,10 @@ use regent::plan::Plan;
 use regent::recipe::{self, BackupError, OpenedBackup};
 use regent::spec::Connect;
 use regent::verify::{self, Baseline, Evidence, Grade, Matrix, Seen, Verdict};
+use regent_store::image::Pins;
 use serde_json::Value;
 
-use crate::{Scratch, fixture, json_keys, plan, text};
+use crate::{RELEASES, Scratch, fixture, json_keys, plan, text};
 
 /// Reads a released record, and checks that its unchanged `cluster.yaml` asks for the same nodes.
 fn record(kind: &str) -> (Record, Plan) {
@@ -98,6 +99,17 @@ fn the_record_of_an_adopted_cluster_opens() {
     assert_eq!(policy, "/etc/kubernetes/audit.yaml");
 }
 
+#[test]
+fn the_record_of_a_cluster_of_host_nodes_opens() {
+    let (_, plan) = record("97d9e291/host");
+    assert_eq!(names(&plan), ["server1"]);
+}
+
+#[test]
+fn the_record_of_a_lab_of_97d9e291_opens() {
+    assert_eq!(names(&record("97d9e291/lab").1), ["lb1", "m1", "w1"]);
+}
+
 /// Opens a backup as a restore does. The fixtures are compressed and not encrypted, so gzip stands in for age.
 fn backup(name: &str, plan: &Plan) -> Result<OpenedBackup, BackupError> {
     let scratch = Scratch::new();
@@ -155,9 +167,21 @@ fn a_lock_file_opens() {
 }
 
 #[test]
+fn a_lock_file_keeps_its_pins() {
+    let written: Value = text("97d9e291/regent.lock").parse().unwrap();
+    assert_eq!(written["version"], 3);
+    let pins = Pins::of(&fixture("97d9e291")).unwrap();
+    assert_eq!(serde_json::to_value(pins).unwrap(), written["pins"]);
+}
+
+#[test]
 fn evidence_gets_the_verdict_that_it_got_then() {
+    RELEASES.into_iter().for_each(is_judged_as_before);
+}
+
+fn is_judged_as_before(release: &str) {
     let scratch = Scratch::new();
-    let run = scratch.evidence();
+    let run = scratch.evidence(release);
     let evidence = Evidence::read(&run).unwrap();
     assert_eq!(evidence.run.cluster.as_str(), "released");
     let samples = fs::read_to_string(run.join("samples.jsonl")).unwrap();

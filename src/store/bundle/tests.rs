@@ -29,6 +29,22 @@ impl Builder for Made {
     }
 }
 
+#[test]
+fn a_bundle_of_97d9e291_is_imported() {
+    let sample = Sample::small();
+    let released = "/../../tests/fixtures/released/97d9e291/small.bundle";
+    fs::copy(
+        format!("{}{released}", env!("CARGO_MANIFEST_DIR")),
+        &sample.file,
+    )
+    .unwrap();
+    assert_eq!(sample.import().unwrap(), sample.paths);
+    assert_eq!(
+        sample.to.tree_hashes(&sample.paths).unwrap(),
+        sample.from.tree_hashes(&sample.paths).unwrap()
+    );
+}
+
 /// Two stores, and a bundle of the first one's paths.
 struct Sample {
     directory: tempfile::TempDir,

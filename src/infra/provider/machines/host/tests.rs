@@ -69,6 +69,26 @@ fn recorded_changes_are_reverted_however_often_they_were_made() {
     }
 }
 
+/// The released record's paths are moved below `root`, where each of its new files then exists.
+#[test]
+fn a_record_of_97d9e291_is_reverted() {
+    let released = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/released/97d9e291/host"
+    );
+    let server = Server::new();
+    let installed = server.run(&format!(
+        r#"cp {released}/settings $RECORD; sed "s, /, $S/root/," {released}/record >$RECORD/record
+        entries file | while read -r file; do install -D /dev/null "$file"; done
+        load_settings; echo $PKI; ls root/usr/bin"#
+    ));
+    assert!(
+        installed.starts_with("/etc/kubernetes/pki\n") && installed.contains("kubelet\n"),
+        "{installed}"
+    );
+    assert_eq!(server.run("revert_files; find root -type f"), "");
+}
+
 /// regent may be killed between the entry and the change.
 #[test]
 fn an_entry_without_its_change_is_harmless() {
