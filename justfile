@@ -51,20 +51,23 @@ failover: binary
     @vmtests/failover {{ quote(binary) }}
 
 [private]
-scenarios +WORDS: (build "--test" "vmtests")
-    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- {{ WORDS }}
+scenarios +WORDS: (suite "ci,long,release" WORDS)
 
-# The scenarios of CI: the main one alone, then one for each capability, two at a time (root)
-e2e: (build "--test" "vmtests")
-    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --all --parallel
+[private]
+suite SUITES *OPTIONS: (build "--test" "vmtests")
+    cargo test --quiet --locked --test vmtests -- --suite {{ SUITES }} {{ OPTIONS }}
 
-# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; ten hours, or in parts: `just soak one_becomes_three`, `just soak --since=COMMIT`; writes tables to target/reports/ (root)
-soak *SCENARIOS: (build "--test" "vmtests")
-    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak {{ SCENARIOS }}
+# The scenarios of CI; options as for `soak` (root)
+e2e *OPTIONS: (suite "ci" OPTIONS)
 
-# Every version of Kubernetes built, brought up, without its etcd leader, and upgraded to the next; writes target/reports/versions.md (root; some: `just versions 1.36 1.37`)
-versions *VERSIONS: (build "--test" "vmtests")
-    {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak every_version_of_kubernetes
+# Every scenario, or some: `just soak mounts`, `just soak --part 2/6`, `just soak --list` (root, an idle machine)
+soak *OPTIONS: (suite "ci,long" OPTIONS)
+
+# What is slow by nature: the matrices, every failpoint, statistics, emulated machines, every version; options as for `soak` (root)
+release-checks *OPTIONS: (suite "release" OPTIONS)
+
+# Every built-in version of Kubernetes passes a failover, and is upgraded to the next (root)
+versions: (release-checks "versions")
 
 # The tests that need no cluster, of every crate or of one: `just test verify`, `just test verify ledger`
 test CRATE="" *FILTERS: (run-tests (if CRATE == "" { "--workspace" } else { "--package regent" + replace("-" + CRATE, "-regent", "") }) FILTERS)
@@ -80,7 +83,7 @@ sabotage:
 
 # Mutants of what decides a verdict: its tests must notice each (cargo-mutants, hours; a part: `--shard 0/8`)
 mutants *ARGS:
-    cargo mutants --package regent-verify {{ ARGS }} -- --locked -- judge ledger matrix outage probe registers
+    cargo mutants --package regent-verify {{ ARGS }} -- --locked -- judge ledger matrix outage probe registers checks client_go workload_impact
 
 # Format and lints: Rust, shell and Go
 check:
@@ -94,7 +97,10 @@ porcupine *EVIDENCE:
 
 # The time of every step of `up`, several runs (root); REGENT_RIVAL='command' is timed in turn
 bench RUNS="3":
-    cargo test --quiet --locked --test vmtests -- --bench {{ RUNS }}
+    REGENT_RUNS={{ quote(RUNS) }} {{ quote(just_executable()) }} benchmark time_every_step_of_up
+
+# A benchmark on a lab or on servers; `just benchmark --list` names them (root)
+benchmark +NAMES: (suite "bench" NAMES)
 
 # The time of `up` with the file from `regent init`, as a ratio to a bare file (root)
 bench-init RUNS="3": binary
@@ -109,7 +115,7 @@ bench-planning:
     cargo test --quiet --locked --package regent-reconcile time_of_observing_and_planning -- --ignored --nocapture
 
 # Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 35 minutes)
-bench-tuning: (soak "fastest_is_timed_beside_fast")
+bench-tuning: (benchmark "tuning")
 
 # The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
 bench-first-verdict VERSION="1.37": binary

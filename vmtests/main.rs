@@ -1,18 +1,6 @@
-//! Scenarios on real clusters. `just vmtest WORD` runs some, `just e2e` those of CI, `just soak` the long suite.
+//! Scenarios on real clusters. `docs/contributing/testing.md` describes the suites, and `journeys/` lists their scenarios.
 //!
-//! ```text
-//! export REGENT_VMTEST=1                     without it, only the runner's own tests run
-//! cargo test --test vmtests                  the main scenario: the etcd leader's power is cut
-//! cargo test --test vmtests -- --all         the scenarios of CI; with `--parallel` two at a time, as in CI
-//! cargo test --test vmtests -- worker soft   scenarios whose names contain a word
-//! cargo test --test vmtests -- --list        their names
-//! cargo test --test vmtests -- --soak        the long suite, or its scenarios whose names contain one of the words that follow;
-//!                                            with `--since=COMMIT` only those that have not passed on it or a later commit
-//! cargo test --test vmtests -- --bench 3     the time of every step of `up`, three runs
-//! ```
-//!
-//! `Shared` scenarios use one cluster, `vmtests/cluster.yaml`. `REGENT_KEEP=1` keeps it when a scenario fails.
-//! If the machine lacks a requirement, the scenarios are skipped with a message; with `CI=true` that is a failure.
+//! Without `--suite`, only the runner's own tests run. `cargo test --test vmtests -- --suite long --help` shows the options.
 
 #![expect(unreachable_pub, reason = "a program of its own")]
 
@@ -25,14 +13,16 @@ macro_rules! eprintln {
     ($($argument:tt)*) => { $crate::print_line(std::io::stderr(), format_args!($($argument)*)) };
 }
 
+mod benchmarks;
 mod harness;
+mod journeys;
+mod runner;
 mod scenarios;
 
 fn main() -> std::process::ExitCode {
     keep_away_from_upstream();
     regent::infra::host_checks::set_umask();
-    harness::lab::Part::play()
-        .unwrap_or_else(|| harness::runner::main(scenarios::ALL, scenarios::soak::ALL))
+    harness::bare_lab::Part::play().unwrap_or_else(|| runner::main(&journeys::all()))
 }
 
 /// Makes every regent that a scenario starts build from source. A scenario with a mirror overrides the variable.

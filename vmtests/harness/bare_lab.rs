@@ -1,15 +1,13 @@
 //! Labs without Kubernetes, each owned by one scenario.
 
-use std::error::Error;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8Path;
 use regent::config::{ClusterSpec, Driver, Memory};
 use regent::event::Events;
 use regent::infra::fault::{Impairment, Reach};
-use regent::infra::lab::residue::Snapshot;
 use regent::infra::lab::{Lab, LabPaths};
 use regent::infra::node::Node;
 use regent::infra::provider::{self, Boot, Fault, NodeMedia, Provider};
@@ -17,10 +15,8 @@ use regent::plan::derive::{self, ReferencedFiles};
 use regent::plan::{NodePlan, Plan};
 use regent::store::image::NodeImage;
 
-use crate::harness::cluster::Seen;
-use crate::scenarios::labs;
-
-pub type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+use crate::harness::check::Result;
+use crate::scenarios::bare_labs;
 
 /// The boot timeouts for containers and for virtual machines. A container accepts SSH within 2 s. An emulated machine
 /// needs 20 s alone, and a minute next to two others. The rest is for a busy host.
@@ -28,75 +24,6 @@ const BOOT: (Duration, Duration) = (Duration::from_secs(90), Duration::from_secs
 
 /// The timeout for a script. Creating a one-node cluster takes 40 s on an idle machine.
 const SCRIPT: Duration = Duration::from_secs(300);
-
-/// The timeout for cleanup. The kernel removes a network namespace some time after its last process exits, and gives no
-/// notification.
-const CLEARED: Duration = Duration::from_secs(60);
-
-/// A scenario's own state directory, and a record of the host's state before the scenario.
-pub struct State {
-    path: Utf8PathBuf,
-    before: Snapshot,
-    _directory: tempfile::TempDir,
-}
-
-impl State {
-    pub fn new() -> Result<Self> {
-        let directory = tempfile::tempdir()?;
-        let path = Utf8PathBuf::try_from(directory.path().to_owned())?;
-        let before = Snapshot::take(&path)?;
-        Ok(Self {
-            path,
-            before,
-            _directory: directory,
-        })
-    }
-
-    pub fn path(&self) -> &Utf8Path {
-        &self.path
-    }
-
-    pub fn lab(&self, plan: &Plan) -> LabPaths {
-        LabPaths::new(self.path(), &plan.cluster)
-    }
-
-    /// Deletes a lab and returns how long that took.
-    pub fn down(&self, plan: &Plan) -> Result<Duration> {
-        let begun = Instant::now();
-        Lab::down(&self.lab(plan), &Events::none())?;
-        Ok(begun.elapsed())
-    }
-
-    /// Fails if the host differs from its recorded state.
-    pub fn nothing_is_left(&self) -> Result {
-        let deadline = Instant::now() + CLEARED;
-        loop {
-            let left = self.before.difference(&Snapshot::take(self.path())?);
-            if left.is_empty() {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(format!("not as before:\n{}", left.join("\n")).into());
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-}
-
-impl Drop for State {
-    /// Deletes the labs that a failed scenario left, because nothing else knows about them.
-    fn drop(&mut self) {
-        let labs = self.path().join("labs").read_dir_utf8();
-        for lab in labs.into_iter().flatten().flatten() {
-            let Ok(cluster) = lab.file_name().parse() else {
-                continue;
-            };
-            if let Err(error) = Lab::down(&LabPaths::new(self.path(), &cluster), &Events::none()) {
-                println!("the lab {} stays behind: {error}", lab.path());
-            }
-        }
-    }
-}
 
 /// Returns the plan of the default cluster with this name.
 pub fn planned(cluster: &str) -> Result<Plan> {
@@ -110,17 +37,6 @@ pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
     (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
     (spec.control_plane.cpus, spec.workers.cpus) = (1, 1);
     (spec.control_plane.memory, spec.workers.memory) = (Memory::gib(1), Memory::gib(1));
-    Ok(derive::plan(
-        &spec,
-        Driver::Qemu,
-        ReferencedFiles::default(),
-    ))
-}
-
-/// Returns a plan of virtual machines with one control-plane node and a load balancer.
-pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
-    let mut spec = ClusterSpec::new(cluster.parse()?);
-    (spec.control_plane.count, spec.workers.count) = (1, 0);
     Ok(derive::plan(
         &spec,
         Driver::Qemu,
@@ -202,17 +118,15 @@ impl Running {
         Ok(self.runtime.block_on(output)??)
     }
 
-    /// Injects a fault. Returns the time elapsed since just before the injection.
-    pub fn inject(&self, node: &NodePlan, fault: Fault) -> Result<Duration> {
-        Ok(self.on(self.provider.inject(&node.name, fault))?.elapsed())
+    pub fn inject(&self, node: &NodePlan, fault: Fault) -> Result {
+        self.on(self.provider.inject(&node.name, fault))?;
+        Ok(())
     }
 
-    /// Heals the node and waits until it accepts SSH. Returns how long that took.
-    pub fn heal(&self, node: &NodePlan) -> Result<Duration> {
-        let begun = Instant::now();
+    /// Heals the node and waits until it accepts SSH.
+    pub fn heal(&self, node: &NodePlan) -> Result {
         self.on(self.provider.heal(&node.name))?;
-        self.answers(node)?;
-        Ok(begun.elapsed())
+        self.answers(node)
     }
 
     /// Waits until the node accepts SSH and reports a boot ID other than `before`.
@@ -310,7 +224,7 @@ pub fn holder(paths: &LabPaths) -> Result<u64> {
 pub enum Part {
     /// Runs `up`, so that the scenario can kill it.
     Up,
-    /// The steps of [`labs::case_foreign`] that run as a user of the shared libvirt.
+    /// The steps of [`bare_labs::a_shared_libvirt_keeps_its_own_domains`] that run as a user of the shared libvirt.
     Guest,
 }
 
@@ -339,13 +253,13 @@ impl Part {
             parts: vec![],
         };
         let state = variable(STATE);
-        let result: Seen = match variable(PART).as_str() {
-            "Up" => labs::up(&image, state.as_str().into()),
-            "Guest" => labs::guest(&image),
+        let result = match variable(PART).as_str() {
+            "Up" => bare_labs::up(&image, state.as_str().into()),
+            "Guest" => bare_labs::guest(&image),
             _ => return None,
         };
         Some(match result {
-            Ok(_) => ExitCode::SUCCESS,
+            Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 eprintln!("{error}");
                 ExitCode::FAILURE

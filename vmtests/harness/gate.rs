@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::store::image::NodeImage;
 
-use crate::harness::lab::Result;
+use crate::harness::check::Result;
 
 /// The two ends of the veth pair: this machine's, then the server's. The addresses are from a documentation range (RFC
 /// 5737).

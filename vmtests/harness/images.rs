@@ -4,19 +4,12 @@ use std::io::Write as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::store::Sha256;
-use regent::store::image::NodeImage;
 use serde_json::json;
 
-use crate::harness::lab::Result;
-use crate::harness::program::Program;
-use crate::scenarios::{expect, patiently};
-
-/// Builds the program of the image cache, which a lab with egress needs. A simulated host cannot download its sources.
-pub fn build_cache_program() -> Result {
-    let file =
-        "apiVersion: regent/v1\nname: cache\nhypervisor: {driver: lxc}\nimageCache: enabled\n";
-    Program::with(file)?.build()
-}
+use crate::harness::check::{Result, contains, contains_all, eventually};
+use crate::harness::lab::Lab;
+use crate::harness::regent::Regent as _;
+use crate::harness::store;
 
 /// Writes runnable images as `docker save` would. Each runs one static program with the argument `VERSION`.
 pub struct Images {
@@ -27,14 +20,8 @@ pub struct Images {
 
 impl Images {
     /// Images of `/pause`.
-    pub fn new(node: &NodeImage, directory: &Utf8Path) -> Result<Self> {
-        let mut parts = node.parts.iter();
-        let pause = parts.find(|(name, _)| name.starts_with("pause-"));
-        Self::of_program(
-            "pause",
-            &pause.ok_or("the node image has no pause")?.1,
-            directory,
-        )
+    pub fn new(directory: &Utf8Path) -> Result<Self> {
+        Self::of_program("pause", store::part("pause-")?, directory)
     }
 
     /// Images that have `file` as `/NAME`.
@@ -91,70 +78,63 @@ fn tar(files: &[(&str, &[u8])]) -> Result<Vec<u8>> {
 
 /// A pod on one node. It is deleted when it has been checked.
 pub struct Pod<'a> {
-    program: &'a Program,
+    lab: &'a Lab,
     node: &'a str,
     name: String,
 }
 
 impl<'a> Pod<'a> {
     /// Creates a pod that always asks for its image.
-    pub fn pulling(program: &'a Program, node: &'a str, image: &str) -> Result<Self> {
-        Self::start(program, node, image, "Always")
+    pub fn pulling(lab: &'a Lab, node: &'a str, image: &str) -> Result<Self> {
+        Self::start(lab, node, image, "Always")
     }
 
     /// Creates a pod that uses only an image that the node has.
-    pub fn preloaded(program: &'a Program, node: &'a str, image: &str) -> Result<Self> {
-        Self::start(program, node, image, "Never")
+    pub fn preloaded(lab: &'a Lab, node: &'a str, image: &str) -> Result<Self> {
+        Self::start(lab, node, image, "Never")
     }
 
-    fn start(program: &'a Program, node: &'a str, image: &str, policy: &str) -> Result<Self> {
+    fn start(lab: &'a Lab, node: &'a str, image: &str, policy: &str) -> Result<Self> {
         let name = format!("p{}", std::time::UNIX_EPOCH.elapsed()?.as_micros());
-        let overrides = json!({"spec": {"nodeName": node}}).to_string();
-        let run = ["kubectl", "run", &name, "--image", image, "--overrides"];
-        let rest = [&overrides, "--image-pull-policy", policy, "--", &name];
-        patiently(|| program.says(&[&run[..], &rest].concat()).map(drop))?;
-        Ok(Self {
-            program,
-            node,
-            name,
-        })
+        let overrides = json!({"spec": {"nodeName": node}});
+        let run = format!(
+            "kubectl run {name} --image {image} --overrides '{overrides}' --image-pull-policy {policy} -- {name}"
+        );
+        eventually(|| lab.run(&run))?;
+        Ok(Self { lab, node, name })
     }
 
     /// Requires that the pod runs this version of an image from [`Images`].
     pub fn runs(self, version: &str) -> Result {
-        let wait = ["kubectl", "wait", "--for=condition=Ready", "--timeout=90s"];
-        let ready = (self.program).says(&[&wait[..], &["pod", &self.name]].concat());
+        let ready = self.lab.run(&format!(
+            "kubectl wait --for=condition=Ready --timeout=90s pod {}",
+            self.name
+        ));
         ready.map_err(|error| format!("{error}: {}", self.events().unwrap_or_default()))?;
-        let processes = ["ssh", self.node, "--", "pgrep", "-a", "pause"];
-        let processes = self.program.says(&processes)?;
-        let wanted = format!("/pause {version} {}", self.name);
-        expect(
-            processes.contains(&wanted),
-            format!("{wanted} in {processes}"),
+        contains(
+            self.lab.ssh(self.node, "pgrep -a pause")?,
+            &format!("/pause {version} {}", self.name),
         )?;
         self.delete()
     }
 
     /// Requires that the pull fails, with all these phrases in the pod's events. Returns the events.
     pub fn fails_with(self, phrases: &[&str]) -> Result<String> {
-        patiently(|| {
-            let events = self.events()?;
-            let has_all = phrases.iter().all(|phrase| events.contains(phrase));
-            expect(has_all, format!("{phrases:?} in {events}"))
-        })?;
+        eventually(|| contains_all(self.events()?, phrases))?;
         let events = self.events()?;
         self.delete().map(|()| events)
     }
 
     fn events(&self) -> Result<String> {
-        let selector = format!("--field-selector=involvedObject.name={}", self.name);
-        let output = "--output=jsonpath={.items[*].message}";
-        self.program
-            .says(&["kubectl", "get", "events", &selector, output])
+        self.lab.get(
+            &format!("events --field-selector=involvedObject.name={}", self.name),
+            ".items[*].message",
+        )
     }
 
     fn delete(&self) -> Result {
-        let delete = ["kubectl", "delete", "pod", &self.name, "--wait=false"];
-        self.program.says(&delete).map(drop)
+        self.lab
+            .run(&format!("kubectl delete pod {} --wait=false", self.name))
+            .map(drop)
     }
 }

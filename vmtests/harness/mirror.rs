@@ -20,8 +20,9 @@ use regent::store::image::{self, Lock, NodeImage};
 use regent::store::{Mirrors, Sha256};
 use regent_testing::registry::{Options, Registry};
 
-use crate::harness::lab::Result;
-use crate::harness::process::says;
+use crate::harness::check::Result;
+use crate::harness::process::succeeds;
+use crate::harness::store;
 use crate::harness::third_party::{self, CACHE};
 use crate::harness::web::Web;
 
@@ -41,9 +42,9 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Serves these releases of Kubernetes. `image` is a source build, whose binaries stand in for upstream's.
-    pub fn start(image: &NodeImage, versions: &[&str]) -> Result<Self> {
-        let files = MirrorFiles::open(image)?;
+    /// Serves these releases of Kubernetes.
+    pub fn start(versions: &[&str]) -> Result<Self> {
+        let files = MirrorFiles::open()?;
         let registry = files.registry(Options {
             login: Some((USER, PASSWORD)),
             redirect: true,
@@ -58,11 +59,11 @@ impl Mirror {
     }
 
     /// The line of `cluster.yaml` with the registry's login.
-    pub fn login(&self) -> Result<String> {
-        Ok(format!(
+    pub fn login(&self) -> String {
+        format!(
             "registries: {}\n",
             self.registry.registries::<serde_json::Value>()
-        ))
+        )
     }
 
     /// The variables that make regent use this mirror and nothing else.
@@ -93,9 +94,9 @@ pub struct MirrorFiles {
 
 impl MirrorFiles {
     /// Locks the directory, and empties it if it was made from other inputs.
-    pub fn open(image: &NodeImage) -> Result<Self> {
+    pub fn open() -> Result<Self> {
         let directory = Utf8Path::new(CACHE).join("mirror");
-        let inputs = inputs(image)?;
+        let inputs = inputs(store::node_image()?)?;
         let stamp = Sha256::of(format!("{inputs:?}{}", fs::read_to_string(FILL)?).as_bytes());
         fs::create_dir_all(&directory)?;
         let lock = File::create(directory.with_extension("lock"))?;
@@ -143,7 +144,7 @@ impl MirrorFiles {
             .env("MODULES", format!("{CHECKOUT}/images/go"))
             .env("KUBERNETES", third_party::kubernetes(version)?);
         let mut etcd = self.directory.join("debian/etcd/etcd");
-        for reference in says(fill)?.lines() {
+        for reference in succeeds(fill)?.lines() {
             let layout = self.directory.join("images");
             let layout = layout.join(reference.replace(':', "/"));
             // With another `imageRepository`, kubeadm asks for `coredns` instead of `coredns/coredns`.

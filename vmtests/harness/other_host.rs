@@ -10,8 +10,10 @@ use regent::infra::lab::{Lab, LabPaths};
 use regent::plan::Plan;
 use regent::store::image::NodeImage;
 
+use crate::harness::bare_lab::{holder, planned_machines};
+use crate::harness::check::Result;
 use crate::harness::gate::{Gate, inside, make_key, run};
-use crate::harness::lab::{Result, State, holder, planned_machines};
+use crate::harness::state::State;
 
 /// Runs SSH commands in libvirt's mount namespace instead of the SSH server's.
 const THERE: &str = r#"exec nsenter --target 1 --mount -- /bin/sh -c "$SSH_ORIGINAL_COMMAND""#;

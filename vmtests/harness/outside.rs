@@ -12,12 +12,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_testing::registry::Options;
 use rustix::net::Shutdown;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::harness::lab::Result;
-use crate::harness::process::says;
-use crate::scenarios::{expect, patiently};
+use crate::harness::check::{Result, eventually, expect};
+use crate::harness::process::{Background, succeeds};
 
 /// The address of the outside. Every name below `example.test` resolves to it.
 pub const ADDRESS: &str = "203.0.113.1";
@@ -54,7 +54,6 @@ pub struct Outside {
 impl Outside {
     /// Creates the namespaces and starts the DNS server.
     pub fn new() -> Result<Self> {
-        crate::harness::images::build_cache_program()?;
         let mut hold = Command::new(SCRIPT);
         hold.arg("hold")
             .stdin(Stdio::piped())
@@ -78,13 +77,15 @@ impl Outside {
     }
 
     /// Starts a server that was built by [`command`](Self::command), and waits until it listens on a TCP port.
-    pub fn serve(&self, side: Side, mut command: Command, port: u16) -> Result<Daemon> {
-        let daemon = Daemon(command.spawn()?);
-        patiently(|| {
+    pub fn serve(&self, side: Side, command: Command, port: u16) -> Result<Background> {
+        let daemon = Background::start(command)?;
+        eventually(|| {
             let mut sockets = self.command(side, "ss");
             sockets.args(["-Hltn", &format!("sport = {port}")]);
-            let told = format!("{command:?} listens on port {port}");
-            expect(!says(sockets)?.is_empty(), told)
+            expect(
+                !succeeds(sockets)?.is_empty(),
+                format_args!("a listener on port {port}: {}", daemon.printed()?),
+            )
         })?;
         Ok(daemon)
     }
@@ -96,14 +97,34 @@ impl Outside {
         side: Side,
         work: impl FnOnce() -> io::Result<T> + Send,
     ) -> Result<T> {
-        let pid = std::fs::read_to_string(self.directory.join(format!("{}.pid", side.name())))?;
-        let namespace = File::open(format!("/proc/{}/ns/net", pid.trim()))?;
+        let namespace = File::open(self.namespace(side)?)?;
         let enter_and_work = || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
             work()
         };
         let done = std::thread::scope(|scope| scope.spawn(enter_and_work).join());
         Ok(done.map_err(|_| "a thread panicked")??)
+    }
+
+    /// The options of a plain registry on one side.
+    pub fn registry(&self, side: Side) -> Result<Options> {
+        let namespace = Some(self.namespace(side)?.into());
+        Ok(match side {
+            Side::Host => Options {
+                namespace,
+                ..Options::default()
+            },
+            Side::Outside => Options {
+                namespace,
+                address: ADDRESS.parse()?,
+                ..Options::default()
+            },
+        })
+    }
+
+    fn namespace(&self, side: Side) -> Result<String> {
+        let pid = std::fs::read_to_string(self.directory.join(format!("{}.pid", side.name())))?;
+        Ok(format!("/proc/{}/ns/net", pid.trim()))
     }
 
     /// Starts an HTTP server that answers every request with `body`. `address` is an IP address with a port.
@@ -147,16 +168,6 @@ pub fn command(directory: &Utf8Path, side: Side, program: &str) -> Command {
         command.env_remove(name).env_remove(name.to_uppercase());
     }
     command
-}
-
-/// A server process. It is killed when this is dropped.
-pub struct Daemon(Child);
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// An HTTP server in this process. It stops when this is dropped.

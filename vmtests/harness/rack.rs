@@ -9,9 +9,9 @@ use std::process::{Child, Command, Stdio};
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use crate::harness::lab::Result;
-use crate::harness::process::says;
-use crate::scenarios::expect;
+use crate::harness::check::{Result, eventually, expect};
+use crate::harness::process::succeeds;
+use crate::harness::workspace::Workspace;
 use systems::System;
 
 /// The directory of the rack script and of the scripts that run on its servers.
@@ -23,16 +23,8 @@ pub const NETWORK: &str = "198.18.0.0/24";
 /// The switch's address in `NETWORK`. It is the servers' gateway and DNS server, and has no route to pods.
 pub const SWITCH: &str = "198.18.0.1";
 
-/// The switch's name in its own DNS.
-pub const LAN_NAME: &str = "lan.rack.example";
-
 /// A page on the switch. Its text is `lan`.
 pub const LAN_PAGE: &str = "http://lan.rack.example/hello";
-
-/// Returns the address with this host number in `NETWORK`. Number 1 is the switch.
-pub fn address(number: u8) -> String {
-    format!("198.18.0.{number}")
-}
 
 /// One server.
 #[derive(Clone)]
@@ -59,40 +51,84 @@ impl Server {
     /// Returns the address at which the other servers reach this one.
     pub fn address(&self) -> String {
         match self.kind {
-            Kind::Near | Kind::Emulated => address(self.number),
+            Kind::Near | Kind::Emulated => format!("198.18.0.{}", self.number),
             Kind::Far => format!("198.18.1.{}", self.number),
         }
     }
 }
 
-/// A rack of servers. It is deleted when it is dropped or when this process exits.
+/// The file with the PID of the process that keeps a rack after its runner has ended.
+const KEEPER: &str = "keeper";
+
+/// Deletes the rack that was kept in this directory, if there is one.
+pub fn release(directory: &Utf8Path) -> Result {
+    let is_running = |file: &str, program: &str| {
+        let pid = std::fs::read_to_string(directory.join(file)).unwrap_or_default();
+        let command =
+            std::fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
+        (command.starts_with(program) && command.contains(directory.as_str()))
+            .then(|| pid.trim().to_owned())
+    };
+    if let Some(keeper) = is_running(KEEPER, "rack-keeper") {
+        Command::new("kill").arg(keeper).status()?;
+    }
+    eventually(|| {
+        expect(
+            is_running("switch/pid", "").is_none(),
+            "the end of the rack",
+        )
+    })
+}
+
+/// A rack of servers. It is deleted when it is dropped or when this process exits, unless it is kept.
 pub struct Rack {
-    /// The process that holds the rack, and its directory. A rack from `REGENT_RACK` has another holder, and stays.
-    holder: Option<(Child, tempfile::TempDir)>,
+    /// The process that holds the rack until its input ends. A kept rack has another one.
+    holder: Option<Child>,
     path: Utf8PathBuf,
 }
 
 impl Rack {
-    /// Creates an empty rack, or uses the one in the directory `REGENT_RACK`.
-    pub fn new() -> Result<Self> {
-        if let Ok(path) = std::env::var("REGENT_RACK") {
-            let path = Utf8PathBuf::from(path);
-            let is_held = path.is_absolute() && path.join("office/pid").exists();
-            let wanted = format!("an absolute path with a running `rack hold`, not {path}");
-            return expect(is_held, wanted).map(|()| Self { holder: None, path });
+    /// Creates an empty rack in the journey's directory, or uses the one that was kept there.
+    pub fn new(workspace: &Workspace) -> Result<Self> {
+        let path = workspace.path().to_owned();
+        if workspace.is_resumed() {
+            return Ok(Self { holder: None, path });
         }
-        let directory = tempfile::tempdir()?;
-        let path = Utf8PathBuf::try_from(directory.path().to_owned())?;
         let mut hold = script("hold", &path);
         hold.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = hold.process_group(0).spawn()?;
-        let mut said = String::new();
-        BufReader::new(holder.stdout.take().ok_or("no pipe")?).read_line(&mut said)?;
+        let mut line = String::new();
+        BufReader::new(holder.stdout.take().ok_or("no pipe")?).read_line(&mut line)?;
         let rack = Self {
-            holder: Some((holder, directory)),
+            holder: Some(holder),
             path,
         };
-        expect(said == "ready\n", "a rack").map(|()| rack)
+        expect(line == "ready\n", "a rack").map(|()| rack)
+    }
+
+    /// Hands the holder's input to a process that waits for a day, so that the rack outlives this one.
+    pub fn keep(mut self) -> Result {
+        let Some(input) = self
+            .holder
+            .take()
+            .and_then(|mut holder| holder.stdin.take())
+        else {
+            return Ok(());
+        };
+        let mut keeper = Command::new("sleep");
+        keeper
+            .arg0(format!("rack-keeper {}", self.path))
+            .arg("1d")
+            .process_group(0);
+        let keeper = keeper
+            .stdin(Stdio::null())
+            .stdout(input)
+            .stderr(Stdio::null())
+            .spawn()?;
+        Ok(std::fs::write(
+            self.path.join(KEEPER),
+            keeper.id().to_string(),
+        )?)
     }
 
     /// Returns the directory that holds `key` and `known_hosts`.
@@ -132,7 +168,7 @@ impl Rack {
     pub fn resolve(&self, name: &str, address: &str) -> Result {
         let mut command = script("resolve", &self.path);
         command.args([name, address]);
-        says(command).map(drop)
+        succeeds(command).map(drop)
     }
 
     /// Adds a second interface to a server, which carries the default route but reaches no other server. Returns its
@@ -143,6 +179,7 @@ impl Rack {
     }
 
     /// Runs a script on a server.
+    #[track_caller]
     pub fn on(&self, server: &Server, script: &str) -> Result<String> {
         self.call("on", server, &["sh", "-euc", script])
     }
@@ -155,10 +192,11 @@ impl Rack {
     }
 
     /// Runs a subcommand of the rack script for a server.
+    #[track_caller]
     pub fn call(&self, verb: &str, server: &Server, words: &[&str]) -> Result<String> {
         let mut command = script(verb, &self.path);
         command.arg(&server.name).args(words);
-        says(command)
+        succeeds(command)
     }
 
     /// Builds a command that runs a local binary in the `switch` or `office` network.
@@ -170,17 +208,17 @@ impl Rack {
 
     /// Deletes the rack. Fails if a server's process or cgroup is left.
     pub fn end(mut self) -> Result {
-        let Some((holder, _)) = &mut self.holder else {
-            return Ok(());
-        };
-        expect(holder.wait()?.success(), "nothing is left of the rack")
+        match &mut self.holder {
+            Some(holder) => expect(holder.wait()?.success(), "nothing left of the rack"),
+            None => release(&self.path),
+        }
     }
 }
 
 impl Drop for Rack {
     fn drop(&mut self) {
         // `wait` closes the holder's standard input, which tells it to exit.
-        if let Some((holder, _)) = &mut self.holder {
+        if let Some(holder) = &mut self.holder {
             let _ = holder.wait();
         }
     }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use regent::verify::Ruling;
 
-use crate::harness::lanes::{Exclusive, MACHINE};
+use crate::runner::lanes::{Exclusive, MACHINE};
 
 /// How often a void run is retried.
 pub const RETRIES: usize = 2;

@@ -1,9 +1,9 @@
-//! A user's servers, simulated in a [rack](crate::harness::rack), and helpers to run regent against them.
+//! A user's servers, simulated in a [rack](crate::harness::rack). Server number 1 is `server1`.
 
 mod shape;
 mod shop;
+mod tutorial;
 mod upstream;
-mod with_a_cluster;
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -14,20 +14,30 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_testing::registry::{Registry, in_network};
 
 use self::upstream::Release;
-use crate::harness::lab::{Result, State};
+use crate::harness::check::Result;
 use crate::harness::other_host::write_client;
-use crate::harness::place;
-use crate::harness::process::says;
-use crate::harness::program::{at, deploy, evidence_stays};
 use crate::harness::rack::systems::{DEBIAN, System};
-use crate::harness::rack::{self, Kind, NETWORK, Rack, Server};
+use crate::harness::rack::{Kind, Rack, Server};
+use crate::harness::regent::{Regent, as_user};
+use crate::harness::state::State;
 use crate::harness::web::Web;
-use crate::scenarios::expect;
+use crate::harness::workspace::Workspace;
+use crate::runner::journey::Fixture;
 
-pub use self::upstream::{BUSYBOX, VERSION};
+pub use self::tutorial::{BALANCER, ENDPOINT_NAME};
+pub use self::upstream::{BUSYBOX, OLDER_VERSION, VERSION};
 
-/// The directory, below the owner's, that has a file for each stage that has passed.
-const PASSED: &str = "passed";
+/// The addresses of the first servers.
+pub const FIRST: &str = "198.18.0.21";
+pub const SECOND: &str = "198.18.0.22";
+pub const THIRD: &str = "198.18.0.23";
+pub const FOURTH: &str = "198.18.0.24";
+
+/// A free address in their network.
+pub const ENDPOINT: &str = "198.18.0.10";
+
+/// The address at which the owner reaches the jump host.
+pub const GATE: &str = "203.0.113.3";
 
 /// Makes a server look used: it has had a login, and it holds lab directories as if regent also ran there.
 const IS_USED: &str = "touch /run/motd.dynamic; mkdir -p /var/lib/regent/labs /run/regent/labs";
@@ -64,72 +74,49 @@ pub struct Servers {
     web: Web,
     rack: Rack,
     all: Vec<Server>,
-    /// Each server as `cluster.yaml` names it.
-    named: Vec<String>,
-    /// More top-level keys for the file that `regent` writes.
-    keys: String,
-    /// The rack network in which regent runs.
-    place: &'static str,
-    /// This machine's state before the servers started.
-    state: State,
+    /// This machine before the servers started.
+    host: State,
+    workspace: Workspace,
     /// The owner's working directory, with the SSH configuration and `cluster.yaml`.
-    directory: Utf8PathBuf,
+    home: Utf8PathBuf,
+    state: Utf8PathBuf,
 }
 
 impl Servers {
-    /// Starts three Debian 13 servers.
-    pub fn start() -> Result<Self> {
-        Self::of(&[&DEBIAN; 3])
-    }
-
-    /// Starts one server per system. Servers after the third become workers.
-    pub fn of(systems: &[&System]) -> Result<Self> {
-        let (state, rack) = (State::new()?, Rack::new()?);
-        let directory = rack.directory().join("owner");
-        if !directory.exists() {
-            fs::create_dir_all(directory.join(PASSED))?;
-            evidence_stays(&directory)?;
+    /// Starts one server per system.
+    pub fn start(workspace: &Workspace, systems: &[&System]) -> Result<Self> {
+        let (host, rack) = (State::new()?, Rack::new(workspace)?);
+        let (home, state) = workspace.directories(1)?;
+        workspace.once("ssh", || {
             for file in ["key", "known_hosts"] {
-                symlink(rack.directory().join(file), directory.join(file))?;
+                symlink(rack.directory().join(file), home.join(file))?;
             }
-            write_client(&directory)?;
-        }
+            write_client(&home)
+        })?;
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80));
         let listener = in_network(Some(rack.network()?.as_path()), listen)?;
-        let mut servers = Self {
+        let servers = Self {
             registry: None,
             releases: Vec::new(),
             web: Web::start(listener, rack.directory().join("www"))?,
             rack,
             all: Vec::new(),
-            named: Vec::new(),
-            keys: String::new(),
-            place: "switch",
+            host,
+            workspace: workspace.clone(),
+            home,
             state,
-            directory,
         };
-        for system in systems {
-            servers.add(system)?;
-        }
-        Ok(servers)
+        systems
+            .iter()
+            .try_fold(servers, |servers, system| servers.and(Kind::Near, system))
     }
 
-    /// Starts one more server, and returns its index.
-    pub fn add(&mut self, system: &System) -> Result<usize> {
-        self.add_as(Kind::Near, system)
-    }
-
-    /// Like `add`, in a second subnet that the switch routes to.
-    pub fn add_far(&mut self, system: &System) -> Result<usize> {
-        self.add_as(Kind::Far, system)
-    }
-
-    /// Like `add`, for any kind of server.
-    pub fn add_as(&mut self, kind: Kind, system: &System) -> Result<usize> {
-        let index = self.all.len();
+    /// Starts one more server.
+    pub fn and(mut self, kind: Kind, system: &System) -> Result<Self> {
+        let number = u8::try_from(self.all.len())? + 1;
         let server = Server {
-            name: format!("server{}", index + 1),
-            number: 21 + u8::try_from(index)?,
+            name: format!("server{number}"),
+            number: 20 + number,
             kind,
         };
         // Listing a machine's files would take minutes under emulation.
@@ -137,132 +124,116 @@ impl Servers {
             self.rack.on(&server, IS_USED)?;
             self.remember_one(&server)?;
         }
-        self.named.push(server.address());
         self.all.push(server);
-        Ok(index)
+        Ok(self)
     }
 
-    /// Makes `regent` write a file with `install: host`.
-    pub fn with_host_nodes(mut self) -> Self {
-        self.keys.push_str("install: host\n");
-        self
+    fn server(&self, number: usize) -> &Server {
+        &self.all[number - 1]
+    }
+
+    pub const fn workspace(&self) -> &Workspace {
+        &self.workspace
+    }
+
+    /// Runs a script on a server's console, and returns its standard output.
+    #[track_caller]
+    pub fn on(&self, server: usize, script: &str) -> Result<String> {
+        self.rack.on(self.server(server), script)
+    }
+
+    pub fn on_all(&self, script: &str) -> Result {
+        self.all
+            .iter()
+            .try_for_each(|server| self.rack.on(server, script).map(drop))
+    }
+
+    /// Like `on`, with the administrator's kubeconfig.
+    #[track_caller]
+    pub fn as_admin(&self, server: usize, script: &str) -> Result<String> {
+        self.on(
+            server,
+            &format!("export KUBECONFIG=/etc/kubernetes/admin.conf\n{script}"),
+        )
     }
 
     /// Sets or changes a name in the DNS of the servers' network. Answers are not cacheable.
-    pub fn resolves(&self, name: &str, address: &str) -> Result {
+    pub fn resolve(&self, name: &str, address: &str) -> Result {
         self.rack.resolve(name, address)
     }
 
-    /// Runs one stage of a scenario, and returns its summary. On a rack from `REGENT_RACK`, a stage that has passed is
-    /// skipped.
-    pub fn stage(&self, name: &str, work: impl FnOnce() -> Result<String>) -> Result<String> {
-        let passed = self.directory.join(PASSED).join(name);
-        if !passed.exists() {
-            let seen = work().map_err(|error| format!("stage {name}: {error}"))?;
-            fs::write(&passed, seen)?;
-        }
-        Ok(fs::read_to_string(passed)?)
-    }
-
-    /// Makes the second server accept a user with `sudo` instead of root.
-    pub fn with_an_admin(mut self) -> Result<Self> {
-        self.on(1, HAS_AN_ADMIN)?;
-        self.named[1].insert_str(0, "admin@");
-        self.remember()?;
-        Ok(self)
+    /// Makes a server accept the user `admin`, with `sudo`, instead of root.
+    pub fn add_admin(&self, server: usize) -> Result {
+        self.on(server, HAS_AN_ADMIN).map(drop)
     }
 
     /// Removes the identity file from the SSH configuration. The key remains as `key` in the owner's directory.
-    pub fn without_a_key(self) -> Result<Self> {
-        let directory = self.directory()?;
-        let known = format!("UserKnownHostsFile {directory}/known_hosts\n");
-        fs::write(directory.join("ssh_config"), known)?;
-        Ok(self)
+    pub fn forget_the_key(&self) -> Result {
+        self.put(
+            "ssh_config",
+            format!("UserKnownHostsFile {}/known_hosts\n", self.home),
+        )
+    }
+
+    pub fn add_to_ssh_config(&self, lines: &str) -> Result {
+        self.put(
+            "ssh_config",
+            fs::read_to_string(self.home.join("ssh_config"))? + lines,
+        )
     }
 
     /// Adds a [second interface](Rack::uplink) to a server and returns its address.
     pub fn uplink(&self, server: usize) -> Result<String> {
-        self.rack.uplink(&self.all[server])
+        self.rack.uplink(self.server(server))
     }
 
-    /// Moves regent to a network that reaches only second interfaces, and starts a jump host that has one. The jump
-    /// host runs no commands. Returns its address.
-    pub fn jump_host(&mut self) -> Result<String> {
-        self.place = "office";
+    /// Starts a jump host at [`GATE`], which runs no commands. From now on regent reaches only it and second interfaces.
+    pub fn start_jump_host(&self) -> Result {
         let gate = self.rack.boot("gate", 3, &DEBIAN)?;
         self.rack.on(&gate, "chsh --shell /bin/false")?;
-        self.rack.uplink(&gate)
+        self.rack.uplink(&gate).map(drop)
     }
 
     /// Starts a jump host and configures `ssh` to reach all servers through it.
-    pub fn behind_a_jump_host(mut self) -> Result<Self> {
-        let (hosts, gate) = (self.addresses().0.join(" "), self.jump_host()?);
-        let path = self.directory()?.join("ssh_config");
-        let jump = format!("Host {hosts}\n  ProxyJump root@{gate}\n");
-        fs::write(&path, fs::read_to_string(&path)? + &jump)?;
-        Ok(self)
-    }
-
-    /// Writes a `cluster.yaml` with this name for all servers, and builds the command `regent ARGS…`.
-    pub fn regent(&self, cluster: &str, args: &[&str]) -> Result<Command> {
-        fs::write(self.cluster_file()?, self.file(cluster))?;
-        self.command(args)
-    }
-
-    /// Like `regent`, with an endpoint address that is already in use in the servers' network.
-    pub fn with_a_taken_endpoint(&self, cluster: &str, args: &[&str]) -> Result<Command> {
-        let command = self.regent(cluster, args)?;
-        let (_, free) = self.addresses();
-        let taken = rack::address(1);
-        self.edit(&format!("address: {free}"), &format!("address: {taken}"))?;
-        Ok(command)
+    pub fn hide_behind_a_jump_host(&self) -> Result {
+        self.start_jump_host()?;
+        self.add_to_ssh_config(&format!("Host 198.18.0.*\n  ProxyJump root@{GATE}\n"))
     }
 
     /// Runs `work` while the first server has one of its owner's containers on the pod bridge. The container must
     /// survive.
     pub fn beside_a_container<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.on(0, JOINS_THE_BRIDGE)?;
-        let done = work()?;
-        self.on(0, LEAVES_THE_BRIDGE)?;
-        Ok(done)
-    }
-
-    /// Runs a script on the server with this index, counted from 0.
-    pub fn on(&self, server: usize, script: &str) -> Result<String> {
-        self.rack.on(&self.all[server], script)
+        self.on(1, JOINS_THE_BRIDGE)?;
+        let done = work();
+        self.on(1, LEAVES_THE_BRIDGE)?;
+        done
     }
 
     /// Copies a directory in the first server's `/var/lib` to all the others.
     pub fn share(&self, directory: &str) -> Result {
-        let shares = |other| {
+        let copy = |other| {
             self.rack
                 .call("share", other, &[&self.all[0].name, directory])
+                .map(drop)
         };
-        self.all[1..]
-            .iter()
-            .try_for_each(|other| shares(other).map(drop))
+        self.all[1..].iter().try_for_each(copy)
     }
 
-    /// Permanently cuts the power of the server with this index, counted from 0.
+    /// Permanently cuts the power of a server.
     pub fn lose(&self, server: usize) -> Result {
-        self.rack.call("cut", &self.all[server], &[]).map(drop)
+        self.rack.call("cut", self.server(server), &[]).map(drop)
     }
 
-    /// Runs `work` while the last server is frozen.
-    pub fn while_one_sleeps<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let last = self.all.last().ok_or("no server")?;
-        self.while_these_sleep(std::slice::from_ref(last), work)
-    }
-
-    /// Runs `work` while all servers are frozen and use no CPU time.
-    pub fn while_all_sleep<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.while_these_sleep(&self.all, work)
-    }
-
-    fn while_these_sleep<T>(&self, some: &[Server], work: impl FnOnce() -> Result<T>) -> Result<T> {
+    /// Runs `work` while these servers are frozen and use no CPU time.
+    pub fn while_frozen<T>(
+        &self,
+        servers: &[usize],
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         let each = |verb| {
-            some.iter()
-                .try_for_each(|server| self.rack.call(verb, server, &[]).map(drop))
+            servers
+                .iter()
+                .try_for_each(|it| self.rack.call(verb, self.server(*it), &[]).map(drop))
         };
         each("freeze")?;
         let done = work();
@@ -270,95 +241,47 @@ impl Servers {
         done
     }
 
-    /// Returns the path of `cluster.yaml`.
-    pub fn cluster_file(&self) -> Result<Utf8PathBuf> {
-        Ok(self.directory()?.join("cluster.yaml"))
+    /// Deletes `cluster.yaml` and regent's record, as if regent had never seen the cluster.
+    pub fn forget_the_cluster(&self) -> Result {
+        self.shell("rm -rf cluster.yaml cluster-patches \"$REGENT_STATE\"/*")
+            .map(drop)
+    }
+}
+
+impl Regent for Servers {
+    fn directory(&self) -> &Utf8Path {
+        &self.home
     }
 
-    /// Replaces `from` with `to` in `cluster.yaml`.
-    pub fn edit(&self, from: &str, to: &str) -> Result {
-        let path = self.cluster_file()?;
-        let text = fs::read_to_string(&path)?;
-        expect(text.contains(from), format!("`{from}` in {text}"))?;
-        Ok(fs::write(path, text.replace(from, to))?)
-    }
-
-    /// Applies a manifest that has a deployment `app`, and waits until that is rolled out.
-    pub fn deploys(&self, manifest: &str) -> Result {
-        deploy(manifest, self.directory()?, |args| {
-            says(self.command(args)?)
-        })
-    }
-
-    /// Returns the servers' addresses and one free address.
-    pub fn addresses(&self) -> (Vec<String>, String) {
-        let addresses = self.all.iter().map(Server::address);
-        (addresses.collect(), rack::address(10))
-    }
-
-    /// Builds the command `regent ARGS…` with the existing `cluster.yaml`.
-    pub fn command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = self.program(env!("CARGO_BIN_EXE_regent"))?;
-        command.arg("-f").arg(self.cluster_file()?).args(args);
-        Ok(command)
-    }
-
-    /// Runs regent with the words of `line`, requires success, and returns its standard output.
-    pub fn run(&self, line: &str) -> Result<String> {
-        says(self.command(&Vec::from_iter(line.split_whitespace()))?)
-    }
-
-    /// Builds a command that runs a binary as the owner would: in the servers' network, or outside it if there is a
-    /// jump host.
-    pub fn program(&self, program: &str) -> Result<Command> {
-        let (directory, (_, store)) = (self.directory()?, place::directories());
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = self.rack.from(self.place, program);
-        command
-            .current_dir(directory)
-            .env("PATH", format!("{directory}:{path}"))
-            .env("REGENT_STATE", directory.join("state"))
-            .env("REGENT_STORE", store)
-            .envs(self.mirror_variables());
-        Ok(command)
-    }
-
-    /// Builds a `regent verify` that runs `regent ARGS` under load. The budget is wide because three servers that
-    /// unpack images share two cores with the clients: single requests then take over a second, though none fails.
-    pub fn under_load(&self, args: &str) -> Result<Command> {
-        let during = at(&self.cluster_file()?, &format!("exec @regent {args}"));
-        let file = fs::read_to_string(self.cluster_file()?)?;
-        let name = file.lines().find_map(|line| line.strip_prefix("name: "));
-        let mut verify =
-            self.command(&["verify", "--json", "--budget", "10s", "--during", &during])?;
-        verify.args(["--i-know-this-is", name.ok_or("a file without a name")?]);
-        Ok(verify)
-    }
-
-    fn file(&self, cluster: &str) -> String {
-        let (control_plane, workers) = self.named.split_at(3);
-        let workers = match workers {
-            [] => "count: 0".to_owned(),
-            some => format!("machines: [{}]", some.join(", ")),
+    /// The owner is in the servers' network, or outside it if there is a jump host.
+    fn program(&self, program: &str) -> Command {
+        let place = if self.rack.directory().join("gate").exists() {
+            "office"
+        } else {
+            "switch"
         };
-        format!(
-            "apiVersion: regent/v1\nname: {cluster}\nnetwork: {{cidr: {NETWORK}}}\ncontrolPlane: {{machines: [{}]}}\nworkers: {{{workers}}}\n\
-             loadBalancer: {{on: controlPlane, address: {}}}\n{}",
-            control_plane.join(", "),
-            self.addresses().1,
-            self.keys
-        )
+        let mut command = self.rack.from(place, program);
+        command.envs(self.mirror_variables());
+        as_user(command, &self.home, &self.state)
+    }
+}
+
+impl Fixture for Servers {
+    fn keep(self) -> Result<bool> {
+        println!(
+            "        vmtests/rack/rack on {} server1 COMMAND",
+            self.rack.directory()
+        );
+        self.rack.keep().map(|()| true)
     }
 
-    /// Returns the owner's working directory.
-    pub fn directory(&self) -> Result<&Utf8Path> {
-        Ok(&self.directory)
-    }
-
-    /// Deletes the servers and checks that nothing is left.
-    pub fn end(self) -> Result {
+    fn end(self) -> Result {
         drop((self.registry, self.web));
         self.rack.end()?;
-        self.state.nothing_is_left()
+        // After a resume, this machine's recorded state has the rack in it.
+        match self.workspace.is_resumed() {
+            true => Ok(()),
+            false => self.host.nothing_is_left(),
+        }
     }
 }

@@ -1,65 +1,87 @@
-//! The shared cluster's `cluster.yaml`, and the locations of its lab and the store.
+//! The store that all scenarios share, and its default node image.
 
-use std::error::Error;
+use std::sync::OnceLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{Driver, Machine};
+use regent::cli::show::{OutputFormat, Show};
+use regent::config::{Driver, KubernetesVersion};
 use regent::event::Events;
-use regent::infra::host_checks::{self, Guests};
-use regent::infra::lab::LabPaths;
-use regent::name::ClusterName;
-use regent::ops::cluster_file::ClusterFile;
-use regent::plan::Plan;
 use regent::store::image::{self, NodeImage};
 
-/// The path of the shared cluster's `cluster.yaml`.
-pub const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/vmtests/cluster.yaml");
+use crate::harness::bare_lab::planned;
+use crate::harness::check::Result;
+use crate::harness::lab::Lab;
+use crate::harness::regent::Regent;
+use crate::harness::workspace::Workspace;
 
-/// The plan, paths and node image of the shared lab.
-pub struct Place {
-    pub plan: Plan,
-    pub paths: LabPaths,
-    pub image: NodeImage,
+static NODE_IMAGE: OnceLock<NodeImage> = OnceLock::new();
+
+/// The store's directory, chosen as root's `regent` chooses it.
+pub fn path() -> Utf8PathBuf {
+    std::env::var("REGENT_STORE").map_or_else(|_| "/var/lib/regent/store".into(), Utf8PathBuf::from)
 }
 
-impl Place {
-    /// Reads `cluster.yaml`, chooses the driver as `regent up` would, and builds whatever is missing from the store.
-    pub fn open(events: &Events) -> Result<Self, Box<dyn Error>> {
-        let (state, store) = directories();
-        if host_checks::guests(&state)? == Guests::Untried {
-            let (kernel, initrd) = image::realise_kernel(&store, events)?;
-            host_checks::try_guest(&state, &kernel, &initrd)?;
-        }
-        let auto = |_: &ClusterName| Ok(host_checks::guests(&state)?.decision());
-        let file = ClusterFile::read(Utf8Path::new(FILE), &Machine::default(), auto)?;
-        events.note(format!(
-            "nodes are {} ({})",
-            file.driver.driver, file.driver.reason
-        ));
-        let image = image::realise(&store, file.plan.kubernetes, file.plan.driver, events)?;
-        image::realise_client_go_probe(&store, &file.plan, events)?;
-        Ok(Self {
-            paths: LabPaths::new(&state, &file.plan.cluster),
-            image,
-            plan: file.plan,
-        })
-    }
-
-    /// Returns the node image for a driver, and builds it if the store lacks it.
-    pub fn image_of(&self, driver: Driver, events: &Events) -> Result<NodeImage, Box<dyn Error>> {
-        let (_, store) = directories();
-        let version = self.plan.kubernetes;
-        Ok(image::realise(&store, version, driver, events)?)
-    }
+/// Builds what the default cluster and its verification need, so that no step is slowed by that.
+pub fn fill() -> Result {
+    let show = Show::start(OutputFormat::choose(false))?;
+    let image = image::realise(
+        &path(),
+        KubernetesVersion::default(),
+        Driver::Lxc,
+        &show.events(),
+    )?;
+    image::realise_client_go_probe(&path(), &planned("default")?, &show.events())?;
+    show.flush();
+    NODE_IMAGE.get_or_init(|| image);
+    Ok(())
 }
 
-/// Returns the state and store directories, chosen as the `regent` binary chooses them.
-pub fn directories() -> (Utf8PathBuf, Utf8PathBuf) {
-    let directory = |name, default: &str| {
-        std::env::var(name).map_or_else(|_| default.into(), Utf8PathBuf::from)
-    };
-    (
-        directory("REGENT_STATE", "/var/lib/regent"),
-        directory("REGENT_STORE", "/var/lib/regent/store"),
-    )
+/// Builds the parts of host nodes and of their backups, because a rack reaches no source.
+pub fn fill_for_host_nodes() -> Result {
+    const FILE: &str = "\
+apiVersion: regent/v1
+name: parts
+install: host
+network: {cidr: 198.18.0.0/24}
+controlPlane: {machines: [198.18.0.21]}
+workers: {count: 0}
+loadBalancer: {on: controlPlane, address: 198.18.0.10}
+";
+    let workspace = Workspace::open("host-parts", false)?;
+    let builder = Lab::new(&workspace)?;
+    builder.put(
+        "cluster.yaml",
+        format!(
+            "{FILE}backup: {{recipient: {}}}\n",
+            builder.age_recipient()?
+        ),
+    )?;
+    builder.run_for_hours("store build")?;
+    workspace.close()
+}
+
+/// The source build of the default Kubernetes, for containers.
+pub fn node_image() -> Result<&'static NodeImage> {
+    Ok(NODE_IMAGE.get().ok_or("the store was not filled")?)
+}
+
+/// The same for virtual machines. Builds it if the store lacks it.
+pub fn machine_image() -> Result<NodeImage> {
+    Ok(image::realise(
+        &path(),
+        KubernetesVersion::default(),
+        Driver::Qemu,
+        &Events::none(),
+    )?)
+}
+
+/// Returns the node image's part whose name starts with `prefix`, such as `etcd-`.
+pub fn part(prefix: &str) -> Result<&'static Utf8Path> {
+    let part = node_image()?
+        .parts
+        .iter()
+        .find(|(name, _)| name.starts_with(prefix));
+    Ok(&part
+        .ok_or_else(|| format!("the node image has no {prefix}"))?
+        .1)
 }

@@ -2,7 +2,7 @@
 
 use camino::Utf8PathBuf;
 
-use crate::harness::lab::Result;
+use crate::harness::check::Result;
 
 /// Holds those programs, the mirror's files and the servers' operating systems.
 pub const CACHE: &str = "/var/cache/regent-tests";

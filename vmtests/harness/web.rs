@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use crate::harness::lab::Result;
+use crate::harness::check::Result;
 
 /// A running server. Dropping it stops it.
 pub struct Web {

@@ -5,10 +5,11 @@ use std::thread;
 
 use regent::infra::lab::Lab;
 use regent::plan::Plan;
-use regent::store::image::NodeImage;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::{Result, Running, State, planned};
+use crate::harness::bare_lab::{Running, planned};
+use crate::harness::check::Result;
+use crate::harness::state::State;
+use crate::harness::store;
 
 /// Runs the jobs in order. With `second_lane`, another lane takes jobs too, once all senders of that channel are dropped.
 ///
@@ -43,7 +44,7 @@ pub fn run<J: Send>(
     });
     match completed {
         true => Ok(()),
-        false => Err("a scenario panicked or could not start, see above".into()),
+        false => Err("a journey panicked or could not start, see above".into()),
     }
 }
 
@@ -58,17 +59,16 @@ pub struct Anchor {
 
 impl Anchor {
     /// Records the state of the host and starts the container.
-    pub fn start(image: &NodeImage) -> Result<Self> {
+    pub fn start() -> Result<Self> {
         let (state, plan) = (State::new()?, planned("anchor")?);
-        Running::start(state.path(), &plan, image)?.boot(&plan.nodes[0])?;
+        Running::start(state.path(), &plan, store::node_image()?)?.boot(&plan.nodes[0])?;
         Ok(Self { state, plan })
     }
 
     /// Deletes the lab and checks the host, including the shared settings that scenarios cannot check next to other labs.
-    pub fn end(self) -> Seen {
+    pub fn end(self) -> Result {
         self.state.down(&self.plan)?;
-        self.state.nothing_is_left()?;
-        Ok("both lanes left nothing behind".to_owned())
+        self.state.nothing_is_left()
     }
 }
 

@@ -1,23 +1,21 @@
-//! Tests of the runner itself. They need no lab, and run in place of the scenarios when `REGENT_VMTEST` is not set.
+//! Tests of the runner and of the journeys' tables. They need no lab.
+
+mod journeys;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::lanes::{self, Machine};
-use crate::harness::program::judged;
-use crate::harness::tally::Tally;
-use crate::harness::turn::Turn;
-use crate::scenarios;
-use crate::scenarios::expect;
-use crate::scenarios::soak;
+use super::journey::Journey;
+use super::lanes::{self, Machine};
+use super::tally::{Tally, junit_has_every_result};
+use crate::harness::check::{Result, equal, expect};
+use crate::harness::process::printed;
+use crate::harness::verdicts::judge;
 
 /// Long enough for a thread to proceed if it is wrongly left unblocked.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -25,45 +23,39 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// Bounds a wait that ends at once unless the code is broken.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs every test.
-pub fn run(tally: &Tally) {
-    tally.record("no_scenario_is_lost", no_scenario_is_lost);
-    tally.record("only_void_runs_are_retried", only_void_runs_are_retried);
-    tally.record("a_retry_runs_alone", a_retry_runs_alone);
-    tally.record("lanes_overlap_once_started", lanes_overlap_once_started);
-    tally.record("a_closed_pipe_is_no_panic", a_closed_pipe_is_no_panic);
-    tally.record("runners_take_turns", runners_take_turns);
+pub fn run(all: &[Journey]) -> ExitCode {
+    let tally = Tally::new(None);
+    macro_rules! run {
+        ($($test:ident($($argument:ident)?),)+) => { $(tally.record("runner", stringify!($test), || $test($($argument)?));)+ };
+    }
+    use journeys::{
+        a_failure_ends_a_sequential_journey, a_kept_journey_resumes_at_its_failure,
+        a_step_brings_the_steps_that_it_builds_on, an_independent_step_starts_from_the_saved_state,
+        every_capability_has_its_proof, names_are_unique, the_long_suite_splits_into_half_hours,
+        the_page_of_what_is_tested_is_current,
+    };
+    run! {
+        only_void_runs_are_retried(),
+        a_retry_runs_alone(),
+        lanes_overlap_once_started(),
+        a_closed_pipe_is_no_panic(),
+        junit_has_every_result(),
+        a_failure_ends_a_sequential_journey(),
+        an_independent_step_starts_from_the_saved_state(),
+        a_kept_journey_resumes_at_its_failure(),
+        a_step_brings_the_steps_that_it_builds_on(),
+        names_are_unique(all),
+        the_long_suite_splits_into_half_hours(all),
+        every_capability_has_its_proof(all),
+        the_page_of_what_is_tested_is_current(all),
+    }
+    tally.finish()
 }
 
-fn runners_take_turns() -> Seen {
-    let file = tempfile::NamedTempFile::new()?;
-    let first = Turn::try_lock(file.reopen()?)?;
-    let second = Turn::try_lock(file.reopen()?)?;
-    expect(first.is_some() && second.is_none(), "one turn at a time")?;
-    drop(first);
-    let next = Turn::try_lock(file.reopen()?)?;
-    expect(next.is_some(), "a turn after the first has ended")?;
-    Ok("the second runner waits".to_owned())
-}
-
-/// Every released scenario is in CI or in the long suite. A new scenario that is in neither fails `just check` through
-/// the `dead_code` lint.
-fn no_scenario_is_lost() -> Seen {
-    let all = scenarios::ALL.iter().chain(soak::ALL);
-    let listed: BTreeSet<_> = all.map(|scenario| scenario.name).collect();
-    let released: BTreeSet<_> = include_str!("released-scenarios.txt").lines().collect();
-    let lost: Vec<_> = released.difference(&listed).collect();
-    expect(
-        lost.is_empty(),
-        format!("in CI or the long suite: {lost:?}"),
-    )?;
-    Ok(format!("{} scenarios", listed.len()))
-}
-
-/// Runs [`judged`] on a command that prints these rulings in turn. Returns the final ruling and the number of runs.
-fn judge(rulings: &[&str], verdict: &Value) -> Result<(String, usize)> {
+/// Runs [`judge`] on a command that prints these rulings in turn. Returns the final ruling and the number of runs.
+fn judge_in_turn(rulings: &[&str], verdict: &Value) -> Result<(String, usize)> {
     let runs = Cell::new(0);
-    let verdict = judged(|| {
+    let verdict = judge(|| {
         let mut verdict = verdict.clone();
         let ruling = rulings.get(runs.replace(runs.get() + 1));
         verdict["verdict"] = json!(ruling.ok_or("too many runs")?);
@@ -75,7 +67,7 @@ fn judge(rulings: &[&str], verdict: &Value) -> Result<(String, usize)> {
     Ok((ruling.to_owned(), runs.get()))
 }
 
-fn only_void_runs_are_retried() -> Seen {
+fn only_void_runs_are_retried() -> Result {
     let reasons = ["a test of the retries"];
     let no_fault = json!({"reasons": reasons});
     let fault = json!({"reasons": reasons, "phases": {"fault_us": 1}});
@@ -91,17 +83,17 @@ fn only_void_runs_are_retried() -> Seen {
         (&["void", "pass"], &operation, "void", 1),
     ];
     for (rulings, verdict, ruling, runs) in cases {
-        let seen = judge(rulings, verdict)?;
+        let seen = judge_in_turn(rulings, verdict)?;
         expect(
             seen == (ruling.to_owned(), runs),
             format!("{rulings:?} ends as {ruling} after {runs} runs, not {seen:?}"),
         )?;
     }
-    Ok(format!("{} sequences of rulings", cases.len()))
+    Ok(())
 }
 
 /// Exclusive use waits for a running scenario, and holds back the next one.
-fn a_retry_runs_alone() -> Seen {
+fn a_retry_runs_alone() -> Result {
     let machine = Machine::new();
     let (log, events) = mpsc::channel();
     let (retrying, other) = (machine.share(), machine.share());
@@ -129,12 +121,11 @@ fn a_retry_runs_alone() -> Seen {
         "the retry ends",
         "the next scenario starts",
     ];
-    expect(events == expected, format!("{expected:?}, not {events:?}"))?;
-    Ok(events.join(", "))
+    equal(events, expected)
 }
 
 /// The second lane waits for its signal, and then works while the first job still runs.
-fn lanes_overlap_once_started() -> Seen {
+fn lanes_overlap_once_started() -> Result {
     let (start, started) = mpsc::channel();
     let (second_ran, second) = mpsc::channel();
     let seen = Mutex::new(None);
@@ -150,22 +141,16 @@ fn lanes_overlap_once_started() -> Seen {
         }
         None => second_ran.send(()).unwrap_or_default(),
     })?;
-    let seen = seen.into_inner()?;
-    expect(
-        seen == Some((false, true)),
-        format!("not early, and overlapping: {seen:?}"),
-    )?;
-    Ok("two jobs at once".to_owned())
+    equal(seen.into_inner()?, Some((false, true)))
 }
 
-fn a_closed_pipe_is_no_panic() -> Seen {
+fn a_closed_pipe_is_no_panic() -> Result {
     let (reader, writer) = std::io::pipe()?;
     drop(reader);
     let mut list = Command::new(std::env::current_exe()?);
-    let output = list.arg("--list").stdout(writer).output()?;
-    expect(
-        output.status.success(),
-        crate::harness::process::said(&output),
-    )?;
-    Ok("`--list` into a closed pipe".to_owned())
+    let output = list
+        .args(["--suite", "ci", "--list"])
+        .stdout(writer)
+        .output()?;
+    expect(output.status.success(), printed(&output))
 }

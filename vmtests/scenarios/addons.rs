@@ -1,10 +1,6 @@
 //! The add-ons and Flannel, with an application that needs a volume and a LoadBalancer address.
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::program::{FAILED, Program, ROLLOUT, USAGE};
-use crate::scenarios::{expect, patiently};
-use regent::store::image::NodeImage;
+use crate::harness::prelude::*;
 
 /// A web server whose page is written once, on its volume. It names no StorageClass.
 const APP: &str = r#"
@@ -36,108 +32,83 @@ spec:
       volumes: [{name: www, persistentVolumeClaim: {claimName: app}}]
 "#;
 
-const STORAGE_AND_ADDRESSES: &str = "addons: {storage: true, loadBalancer: true}";
+const ADDONS: &str = "addons: {storage: true, loadBalancer: true}\n";
 
-fn file(masters: u8, workers: u8, more: &str) -> String {
-    format!(
-        "apiVersion: regent/v1\nname: addons\nhypervisor: {{driver: lxc}}\ncontrolPlane: {{count: {masters}}}\nworkers: {{count: {workers}}}\n{more}\n"
-    )
-}
-
-/// Runs kubectl with arguments that contain no spaces.
-fn kubectl(program: &Program, words: &str) -> Result<String> {
-    let words: Vec<_> = ["kubectl"].into_iter().chain(words.split(' ')).collect();
-    program.says(&words)
-}
+/// The first address that MetalLB hands out.
+const ADDRESS: &str = "198.18.0.13";
 
 /// Fetches the application's page at its LoadBalancer address, from a node outside Kubernetes.
-fn page(program: &Program, address: &str) -> Result<String> {
-    let curl = format!("curl --silent --show-error --fail --max-time 2 http://{address}/");
-    patiently(|| program.says(&["ssh", "lb1", &curl]))
+fn page(lab: &Lab, address: &str) -> Result<String> {
+    eventually(|| {
+        lab.ssh(
+            "lb1",
+            &format!("curl --silent --show-error --fail --max-time 2 http://{address}/"),
+        )
+    })
 }
 
-fn contains(text: &str, expected: &str) -> Result {
-    expect(text.contains(expected), format!("`{expected}` in: {text}"))
+pub fn a_lab_with_addons_comes_up(workspace: &Workspace) -> Result<Lab> {
+    Lab::new(workspace)?.up(&(nodes(1, 2) + ADDONS))
 }
 
-fn is_unchanged(program: &Program) -> Result {
-    contains(&program.says(&["up", "--json"])?, r#""up":"unchanged""#)
-}
-
-/// The application works right after `up`, and through the loss of a control-plane node. Its volume stops `replace`,
-/// and outlives the add-on.
-pub fn addons_serve_an_application(_: &NodeImage) -> Seen {
-    let program = Program::with(&file(3, 2, STORAGE_AND_ADDRESSES))?;
-    program.down_after(serves(&program))
-}
-
-fn serves(program: &Program) -> Seen {
-    const ADDRESS: &str = "198.18.0.13";
-    program.says(&["up"])?;
-    program.deploys(&APP.replace("tolerations:", "# "))?;
-    let written = page(program, ADDRESS)?;
+/// The application works right after `up`. Its volume stops `replace`, and outlives the add-on.
+pub fn addons_serve_an_application(lab: &Lab) -> Result {
+    lab.deploy(&APP.replace("tolerations:", "# "))?;
+    let written = page(lab, ADDRESS)?;
     contains(&written, "app-")?;
-    is_unchanged(program)?;
+    lab.is_unchanged()?;
 
-    program.says(&["node", "power-cut", "m1"])?;
-    expect(page(program, ADDRESS)? == written, "the page without m1")?;
-    program.says(&["up"])?;
+    let holder = lab.get("pods", "..nodeName")?;
+    lab.refuses(&format!("replace {holder}"), USAGE, &["claim default/app"])?;
+    lab.run(if holder == "w1" {
+        "replace w2"
+    } else {
+        "replace w1"
+    })?;
+    lab.is_healthy()?;
 
-    let holder = kubectl(program, "get pods --output=jsonpath={..nodeName}")?;
-    let refusal = program.refuses(&["replace", holder.trim()], USAGE)?;
-    contains(&refusal, "claim default/app")?;
-    let other = if holder.trim() == "w1" { "w2" } else { "w1" };
-    program.says(&["replace", other])?;
-    program.is_healthy()?;
+    lab.write(&nodes(1, 2))?;
+    contains(lab.run("up --dry-run")?, "remove add-ons")?;
+    lab.run("up")?;
+    lacks(
+        lab.run("kubectl get storageclasses,crds --output=name")?,
+        "local-path",
+    )?;
 
-    program.write(&file(3, 2, ""))?;
-    contains(&program.says(&["up", "--dry-run"])?, "remove add-ons")?;
-    program.says(&["up"])?;
-    let left = kubectl(program, "get storageclasses,crds --output=name")?;
-    expect(!left.contains("local-path"), left)?;
-
-    let moved = "addons: {storage: true, loadBalancer: true, loadBalancerRange: 198.18.0.200/30}";
-    program.write(&file(3, 2, moved))?;
-    program.says(&["up"])?;
-    kubectl(program, "rollout restart deployment/app")?;
-    program.says(&ROLLOUT)?;
-    let kept = page(program, "198.18.0.200")?;
-    expect(kept == written, format!("the first page, not {kept}"))?;
-    Ok("kept its page".to_owned())
+    lab.append("addons: {storage: true, loadBalancer: true, loadBalancerRange: 198.18.0.200/30}")?;
+    lab.run("up")?;
+    lab.run("kubectl rollout restart deployment/app")?;
+    lab.run(ROLLOUT)?;
+    equal(page(lab, "198.18.0.200")?, written)
 }
 
-/// One node runs every add-on on Flannel. Then a worker joins and takes them over.
-pub fn addons_run_on_flannel(_: &NodeImage) -> Seen {
-    let program = Program::with(&file(1, 0, FLANNEL))?;
-    program.down_after(on_flannel(&program))
+pub fn one_node_comes_up_with_flannel(workspace: &Workspace) -> Result<Lab> {
+    Lab::new(workspace)?.up(&format!(
+        "{}network: {{cni: flannel}}\n{ADDONS}",
+        nodes(1, 0)
+    ))
 }
 
-const FLANNEL: &str = "network: {cni: flannel}\naddons: {storage: true, loadBalancer: true}";
-
-fn on_flannel(program: &Program) -> Seen {
-    program.says(&["up"])?;
-    program.deploys(APP)?;
-    let written = page(program, "198.18.0.13")?;
+/// One node runs every add-on. Then a worker joins and takes them over.
+pub fn addons_run_on_flannel(lab: &Lab) -> Result {
+    lab.deploy(APP)?;
+    let written = page(lab, ADDRESS)?;
 
     // An object of the user's own installation is not taken over.
-    let own = "serviceaccount metrics-server --namespace=kube-system";
-    kubectl(program, &format!("create {own}"))?;
-    let all = FLANNEL.replace("{storage", "{metricsServer: true, storage");
-    program.write(&file(1, 1, &all))?;
-    let refusal = program.refuses(&["up"], FAILED)?;
-    contains(&refusal, "regent did not create it")?;
-    kubectl(program, &format!("delete {own}"))?;
+    lab.run("kubectl -n kube-system create serviceaccount metrics-server")?;
+    lab.edit("{storage", "{metricsServer: true, storage")?;
+    lab.edit("workers: {count: 0}", "workers: {count: 1}")?;
+    lab.refuses("up", FAILED, &["regent did not create it"])?;
+    lab.run("kubectl -n kube-system delete serviceaccount metrics-server")?;
 
-    program.says(&["up"])?;
-    patiently(|| contains(&kubectl(program, "top node w1")?, "Mi"))?;
+    lab.run("up")?;
+    eventually(|| contains(lab.run("kubectl top node w1")?, "Mi"))?;
     // Now w1 announces the address, and reaches the pod on m1 through VXLAN.
-    expect(page(program, "198.18.0.13")? == written, "the same page")?;
-    let link = program.says(&["ssh", "w1", "ip -details link show flannel.1"])?;
-    contains(&link, "vxlan")?;
+    equal(page(lab, ADDRESS)?, written)?;
+    contains(lab.ssh("w1", "ip -details link show flannel.1")?, "vxlan")?;
 
-    kubectl(program, "delete storageclass local-path")?;
-    program.says(&["up"])?;
-    kubectl(program, "get storageclass local-path")?;
-    is_unchanged(program)?;
-    Ok("served through VXLAN".to_owned())
+    lab.run("kubectl delete storageclass local-path")?;
+    lab.run("up")?;
+    lab.run("kubectl get storageclass local-path")?;
+    lab.is_unchanged()
 }

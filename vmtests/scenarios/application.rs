@@ -1,33 +1,17 @@
 //! The user's own application: what `doctor --cluster` predicts, and what the command that it prints then measures.
 
-use std::process::Command;
-
-use camino::Utf8Path;
-use regent::store::image::NodeImage;
-use serde_json::{Value, json};
-
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::says;
-use crate::harness::program::{FAILED, Program, USAGE, judged};
-use crate::scenarios::{expect, patiently};
-
-const APP: &str = include_str!("application/app.yaml");
-const CHECK: &str = "checks: [{name: shop, http: 'http://shop.default/', budget: 2s}]\nworkers";
-const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/redis");
+use crate::harness::prelude::*;
+use crate::harness::verdicts::{entry, has, judge};
 
 /// A Service loses its only pod with the only worker. `doctor` predicts that, and its command fails the user's check.
-pub fn a_service_loses_its_only_pod(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let seen = program.deploys(APP).and_then(|()| lose_the_pod(program));
-    patiently(|| program.says(&["kubectl", "delete", "-f", "app.yaml", "--ignore-not-found"]))?;
-    seen
-}
-
-fn lose_the_pod(program: &Program) -> Seen {
-    targets_are_resolved_before_the_load(program)?;
-    let file = program.other_file("workers", CHECK)?;
-    let findings = predictions(program, &file)?;
+pub fn a_service_loses_its_only_pod(lab: &Lab) -> Result {
+    lab.deploy(include_str!("application/app.yaml"))?;
+    targets_are_resolved_before_the_load(lab)?;
+    lab.put(
+        "checked.yaml",
+        lab.text()? + "checks: [{name: shop, http: 'http://shop.default/', budget: 2s}]\n",
+    )?;
+    let findings = predictions(lab, "checked.yaml")?;
     for (risk, object) in [
         ("oneReplica", "Deployment default/app"),
         ("blockedDrain", "PodDisruptionBudget default/shop"),
@@ -37,230 +21,166 @@ fn lose_the_pod(program: &Program) -> Seen {
         has(entry(&findings, "risk", risk)?, &expected)?;
     }
 
-    let command = command_of(&findings, "oneReplica")?;
-    let verdict = judged(|| pasted(program, &format!("{command} --hold 8 --json")))?;
+    let verdict = paste_the_command(lab, entry(&findings, "risk", "oneReplica")?, "--hold 8")?;
     has(&verdict, &json!({"verdict": "fail"}))?;
-    let fault = json!({"target": "pod:default/app.kubernetes.io/name=shop", "node": "w1"});
-    has(&verdict["fault"], &fault)?;
-    mentions(
+    has(
+        &verdict["fault"],
+        &json!({"target": "pod:default/app.kubernetes.io/name=shop", "node": "w1"}),
+    )?;
+    contains(
         &verdict["run"],
         "power-cut-pod-default-app-kubernetes-io-name-shop",
     )?;
-    mentions(&verdict["fault"]["weakness"], "no other node runs pods")?;
-    mentions(&verdict["reasons"], "check `shop`")?;
-    let waited = verdict["reasons"].to_string().contains("elsewhere");
-    expect(
-        !waited,
-        format!("no wait for pods to move: {}", verdict["reasons"]),
-    )?;
+    contains(&verdict["fault"]["weakness"], "no other node runs pods")?;
+    contains(&verdict["reasons"], "check `shop`").and(lacks(&verdict["reasons"], "elsewhere"))?;
     let check = entry(&verdict["checks"], "name", "shop")?;
     let service = entry(&verdict["workloads"]["services"], "name", "default/shop")?;
     has(service, &json!({"recovered": true, "lost_nodes": ["w1"]}))?;
-    let (checked, predicted) = (outage(check)?, outage(service)?);
+    let is_out = outage(check)? >= 7.0 && outage(service)? >= 7.0;
     expect(
-        checked >= 7.0 && predicted >= 7.0,
-        format!("outages as long as the fault: {check} {service}"),
+        is_out,
+        format_args!("outages as long as the fault: {check} {service}"),
     )?;
-    Ok(format!(
-        "the Service was out for {predicted:.1} s, its check for {checked:.1} s"
-    ))
+    eventually(|| lab.run("kubectl delete -f app.yaml --ignore-not-found")).map(drop)
 }
 
 /// A fault that the target's node does not support shows that the target was resolved, and costs no run.
-fn targets_are_resolved_before_the_load(program: &Program) -> Result {
-    let leases = "kubectl get leases -n kube-system -l apiserver.kubernetes.io/identity -o jsonpath={.items[0].metadata.name}";
-    let api_server = program.says(&Vec::from_iter(leases.split(' ')))?;
-    let api_server = format!("lease:kube-system/{api_server}");
+fn targets_are_resolved_before_the_load(lab: &Lab) -> Result {
+    lab.refuses(
+        "verify --fault kill --target pod:default/app=typo",
+        USAGE,
+        &["no pod has"],
+    )?;
+    lab.refuses(
+        "verify --fault kill --target lease:default/typo",
+        USAGE,
+        &["no such Lease"],
+    )?;
+    let api_server = lab.get(
+        "leases -n kube-system -l apiserver.kubernetes.io/identity",
+        ".items[0].metadata.name",
+    )?;
     let (no_haproxy, no_etcd) = ("component-stop --component haproxy", "etcd-partition");
-    for (target, fault, code, phrase) in [
-        ("pod:default/app=typo", "kill", USAGE, "no pod has"),
-        ("lease:default/typo", "kill", USAGE, "no such Lease"),
-        (
-            "pod:default/app.kubernetes.io/name in (shop,b)",
-            no_etcd,
-            FAILED,
-            "cannot inject",
-        ),
-        ("lease:kube-node-lease/w1", no_etcd, FAILED, "cannot inject"),
-        (
-            "pod:kube-system/etcd-m2",
-            no_haproxy,
-            FAILED,
-            "cannot inject",
-        ),
-        (
-            "lease:kube-system/kube-scheduler",
-            no_haproxy,
-            FAILED,
-            "cannot inject",
-        ),
-        (api_server.as_str(), no_haproxy, FAILED, "cannot inject"),
+    for (target, fault) in [
+        ("'pod:default/app.kubernetes.io/name in (shop,b)'", no_etcd),
+        ("lease:kube-node-lease/w1", no_etcd),
+        ("pod:kube-system/etcd-m2", no_haproxy),
+        ("lease:kube-system/kube-scheduler", no_haproxy),
+        (&format!("lease:kube-system/{api_server}"), no_haproxy),
     ] {
-        let mut args = vec!["verify", "--target", target, "--fault"];
-        args.extend(fault.split(' '));
-        let said = program.refuses(&args, code)?;
-        expect(said.contains(phrase), format!("{target}: {said}"))?;
+        lab.refuses(
+            &format!("verify --target {target} --fault {fault}"),
+            FAILED,
+            &["cannot inject"],
+        )?;
     }
     Ok(())
 }
 
-/// Follows docs/guides/test-your-application.md: one Redis pod fails and loses orders, and three with Sentinel pass.
-pub fn redis_fails_alone_and_passes_replicated(_: &NodeImage) -> Seen {
-    let program = Program::with("")?;
-    says(pasted(
-        &program,
-        &format!("cp -r '{EXAMPLE}/.' . && ./build-image"),
-    )?)?;
-    let guide = || {
-        says(pasted(&program, "regent up && regent load redis.tar")?)?;
-        let (single, replicated) = (single_redis(&program)?, replicated_redis(&program)?);
-        Ok(format!("{single}; {replicated}"))
-    };
-    program.down_after(guide())
+/// The start of docs/guides/test-your-application.md.
+pub fn the_redis_example_comes_up(workspace: &Workspace) -> Result<Lab> {
+    let (lab, example) = (
+        Lab::new(workspace)?,
+        concat!(env!("CARGO_MANIFEST_DIR"), "/examples/redis/."),
+    );
+    workspace.once("up", || {
+        lab.shell(&format!("cp -r {} . && ./build-image", quote(example)))?;
+        lab.edit("name: shop\n", &format!("name: {}\n", lab.name()))?;
+        lab.shell("regent up && regent load redis.tar").map(drop)
+    })?;
+    Ok(lab)
 }
 
-fn single_redis(program: &Program) -> Seen {
-    program.says(&["kubectl", "apply", "-f", "single.yaml"])?;
-    program.says(&[
-        "kubectl",
-        "rollout",
-        "status",
-        "deployment/redis",
-        "--timeout=90s",
-    ])?;
-    let findings = predictions(program, &program.file()?)?;
+pub fn one_redis_pod_fails_and_loses_orders(lab: &Lab) -> Result {
+    lab.run("kubectl apply -f single.yaml")?;
+    lab.run("kubectl rollout status deployment/redis --timeout=90s")?;
+    let findings = predictions(lab, "cluster.yaml")?;
     let finding = entry(&findings, "risk", "oneReplica")?;
     has(
         finding,
         &json!({"object": "Deployment default/redis", "services": ["default/redis"]}),
     )?;
 
-    let command = command_of(&findings, "oneReplica")?;
-    let verdict = judged(|| pasted(program, &format!("{command} --json")))?;
+    let verdict = paste_the_command(lab, finding, "")?;
     has(&verdict, &json!({"verdict": "fail"}))?;
     has(&verdict["fault"], &json!({"node": finding["node"]}))?;
-    mentions(&verdict["reasons"], "acknowledged records lost")?;
+    contains(&verdict["reasons"], "acknowledged records lost")?;
     let moved = entry(
         &verdict["workloads"]["moves"],
         "from",
-        finding["node"].as_str().ok_or("a node")?,
+        finding["node"].as_str().ok_or("no node")?,
     )?;
-    mentions(&moved["pod"], "default/redis-")?;
-    let (service, tcp, orders) = redis_results(&verdict)?;
-    let lost = orders["ledger"]["lost"].as_u64().unwrap_or(0);
+    contains(&moved["pod"], "default/redis-")?;
+    let [service, tcp, orders] = redis_results(&verdict)?;
+    let has_lost = orders["ledger"]["lost"].as_u64() > Some(0);
     expect(
-        outage(service)? > 15.0 && outage(tcp)? > 15.0 && tcp["held"] == false && lost > 0,
-        format!("an outage until the pod has moved, and lost orders: {service} {tcp} {orders}"),
-    )?;
-    Ok(format!(
-        "one pod: out for {:.1} s, {lost} orders lost",
-        outage(tcp)?
-    ))
+        outage(service)? > 15.0 && outage(tcp)? > 15.0 && tcp["held"] == false && has_lost,
+        format_args!(
+            "an outage until the pod has moved, and lost orders: {service} {tcp} {orders}"
+        ),
+    )
 }
 
-fn replicated_redis(program: &Program) -> Seen {
-    program.says(&["kubectl", "delete", "-f", "single.yaml"])?;
-    program.says(&["kubectl", "apply", "-f", "replicated.yaml"])?;
-    program.says(&[
-        "kubectl",
-        "rollout",
-        "status",
-        "statefulset/redis",
-        "--timeout=120s",
-    ])?;
-    let findings = predictions(program, &program.file()?)?;
-    expect(findings == json!([]), format!("no prediction: {findings}"))?;
+pub fn redis_with_sentinel_passes(lab: &Lab) -> Result {
+    lab.run("kubectl delete -f single.yaml")?;
+    lab.run("kubectl apply -f replicated.yaml")?;
+    lab.run("kubectl rollout status statefulset/redis --timeout=120s")?;
+    equal(predictions(lab, "cluster.yaml")?, json!([]))?;
 
-    let selector = [
-        "kubectl",
-        "get",
-        "service",
-        "redis",
-        "-o",
-        "jsonpath={.spec.selector.*}",
-    ];
     // A void run may have moved the primary.
-    let verdict = judged(|| {
-        let primary = program.says(&selector)?;
-        program.command(&[
-            "verify",
-            "--json",
-            "--target",
-            &format!("pod:default/{primary}"),
-        ])
+    let primary = || lab.get("service redis", ".spec.selector.*");
+    let verdict = judge(|| {
+        lab.command(&format!(
+            "verify --json --target pod:default/{}",
+            primary()?
+        ))
     })?;
-    expect(
-        verdict["verdict"] == "pass",
-        format!("a pass: {}", verdict["reasons"]),
-    )?;
-    let (service, tcp, orders) = redis_results(&verdict)?;
+    expect(verdict["verdict"] == "pass", &verdict["reasons"])?;
+    let [service, tcp, orders] = redis_results(&verdict)?;
     has(&orders["ledger"], &json!({"lost": 0}))?;
-    let acknowledged = orders["ledger"]["acknowledged"].as_u64().unwrap_or(0);
     // Sentinel waits for 2 s, so a shorter outage would mean that the primary was not hit.
     let is_failover = |seconds: f64| (1.5..15.0).contains(&seconds);
     expect(
-        is_failover(outage(service)?) && is_failover(outage(orders)?) && acknowledged > 50,
-        format!("a failover: {service} {tcp} {orders}"),
-    )?;
-    Ok(format!(
-        "three pods: out for {:.1} s, none of {acknowledged} orders lost",
-        outage(orders)?
-    ))
+        is_failover(outage(service)?)
+            && is_failover(outage(orders)?)
+            && orders["ledger"]["acknowledged"].as_u64() > Some(50),
+        format_args!("a failover: {service} {tcp} {orders}"),
+    )
 }
 
 /// The impact on the Service, the TCP check and the ledger check.
-fn redis_results(verdict: &Value) -> Result<(&Value, &Value, &Value)> {
-    Ok((
-        entry(&verdict["workloads"]["services"], "name", "default/redis")?,
-        entry(&verdict["checks"], "name", "redis")?,
-        entry(&verdict["checks"], "name", "orders")?,
-    ))
+fn redis_results(verdict: &Value) -> Result<[&Value; 3]> {
+    let check = |name| entry(&verdict["checks"], "name", name);
+    let mut services = verdict["workloads"]["services"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let service = services
+        .find(|it| it["name"] == "default/redis")
+        .ok_or("no impact on the Service")?;
+    Ok([service, check("redis")?, check("orders")?])
 }
 
 /// The findings of `doctor --cluster` about workloads. They must leave the exit code at 0.
-fn predictions(program: &Program, file: &Utf8Path) -> Result<Value> {
-    let doctor =
-        patiently(|| says(program.command_with(file, &["doctor", "--cluster", "--json"])?))?;
-    let mut findings: Vec<Value> = serde_json::from_str(doctor.lines().last().unwrap_or_default())?;
+fn predictions(lab: &Lab, file: &str) -> Result<Value> {
+    let mut findings: Vec<Value> = serde_json::from_value(eventually(|| {
+        lab.json(&format!("-f {file} doctor --cluster"))
+    })?)?;
     findings.retain(|finding| finding["risk"].is_string());
     Ok(findings.into())
 }
 
-fn command_of<'a>(findings: &'a Value, risk: &str) -> Result<&'a str> {
-    let command = entry(findings, "risk", risk)?["command"].as_str();
-    Ok(command.ok_or("the finding has no command")?)
-}
-
-/// A line as a user would paste it into a shell in the program's directory.
-fn pasted(program: &Program, line: &str) -> Result<Command> {
-    let regent = program.command(&[])?;
-    let binaries = Utf8Path::new(env!("CARGO_BIN_EXE_regent")).with_file_name("");
-    let variables = regent.get_envs();
-    let mut shell = Command::new("sh");
-    shell.args(["-c", line]).current_dir(program.directory()?);
-    shell.envs(variables.filter_map(|(name, value)| Some((name, value?))));
-    shell.env("PATH", format!("{binaries}:{}", std::env::var("PATH")?));
-    Ok(shell)
-}
-
-/// The first object of a list whose `key` has this value.
-fn entry<'a>(list: &'a Value, key: &str, value: &str) -> Result<&'a Value> {
-    let mut entries = list.as_array().into_iter().flatten();
-    let found = entries.find(|entry| entry[key] == value);
-    Ok(found.ok_or_else(|| format!("expected: {key} {value} in {list}"))?)
-}
-
-fn has(object: &Value, expected: &Value) -> Result {
-    let mut keys = expected.as_object().into_iter().flatten();
-    let is_equal = keys.all(|(key, value)| object[key] == *value);
-    expect(is_equal, format!("{expected} in {object}"))
-}
-
-fn mentions(value: &Value, phrase: &str) -> Result {
-    expect(
-        value.to_string().contains(phrase),
-        format!("`{phrase}` in {value}"),
-    )
+/// Pastes a finding's command into a shell, and returns the verdict.
+fn paste_the_command(lab: &Lab, finding: &Value, more: &str) -> Result<Value> {
+    let command = finding["command"]
+        .as_str()
+        .ok_or("the finding has no command")?;
+    judge(|| {
+        lab.command_of(
+            "sh",
+            &format!("-c {}", quote(&format!("{command} {more} --json"))),
+        )
+    })
 }
 
 /// The outage of a Service or a check, in seconds.

@@ -12,11 +12,14 @@ use regent::plan::NodePlan;
 use regent::plan::derive::{self, ReferencedFiles};
 use regent::store::image::NodeImage;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::{Part, Result, Running, State, holder, planned};
-use crate::harness::runner::in_full;
+use crate::harness::bare_lab::{Part, Running, holder, planned};
+use crate::harness::check::{Result, eventually, expect};
+use crate::harness::seed;
+use crate::harness::state::State;
+use crate::harness::store;
+use crate::harness::workspace::Workspace;
+use crate::runner::journey::Fixture;
 use crate::scenarios::faults;
-use crate::scenarios::{expect, patiently};
 
 /// Leaves a frozen cgroup on a node, as runc briefly does when it sets a container's limits on cgroup v1.
 pub const LEFT_FROZEN: &str = "
@@ -24,8 +27,15 @@ pub const LEFT_FROZEN: &str = "
     cd /sys/fs/cgroup/freezer && mkdir container && systemd-run --quiet --unit frozen --service-type exec sleep 1d &&
         systemctl show --property MainPID --value frozen >container/cgroup.procs && echo FROZEN >container/freezer.state";
 
+pub fn the_node_image_is_built(_: &Workspace) -> Result<NodeImage> {
+    store::node_image().cloned()
+}
+
+/// Steps on a node image start and remove their labs themselves.
+impl Fixture for NodeImage {}
+
 /// A node boots as planned, a second `enter` changes nothing, `down` leaves nothing.
-pub fn lab_up_and_down(image: &NodeImage) -> Seen {
+pub fn a_lab_comes_and_goes(image: &NodeImage) -> Result {
     // Simulate the leftovers of a killed libvirt: a `machine` cgroup in only some hierarchies.
     for hierarchy in ["cpuset", "memory"] {
         let hierarchy = Utf8Path::new("/sys/fs/cgroup").join(hierarchy);
@@ -37,9 +47,7 @@ pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("alpha")?);
     let (paths, [first, second]) = (state.lab(&plan), [&plan.nodes[1], &plan.nodes[2]]);
     let running = Running::start(state.path(), &plan, image)?;
-    let begun = Instant::now();
     assert!(running.boot(first)?);
-    let booted = begun.elapsed();
     assert!(running.boot(second)?);
     assert!(!running.boot(first)?);
 
@@ -78,17 +86,14 @@ pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     assert!(!paths.node(&second.name).exists());
     drop(again);
 
-    let took = state.down(&plan)?;
+    state.down(&plan)?;
     assert!(Lab::find(&paths)?.is_none());
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok(format!(
-        "a node answered after {booted:.1?}, down took {took:.1?}"
-    ))
+    state.nothing_is_left()
 }
 
 /// Each fault takes effect, can be healed, and produces the expected libvirt lifecycle events.
-pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
+pub fn faults_take_effect_and_heal(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned("beta")?);
     let [witness, node] = [&plan.nodes[0], &plan.nodes[1]];
     let running = Running::start(state.path(), &plan, image)?;
@@ -103,16 +108,14 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
         "echo kept > /var/lib/etcd/proof; echo kept > /etc/proof; sync",
     )?;
 
-    let mut seen = Vec::new();
     for fault in [Fault::PowerCut, Fault::Kill, Fault::Stop, Fault::PowerCut] {
-        let took = running.inject(node, fault)?;
+        running.inject(node, fault)?;
         assert_eq!(
             running.boot_identity(node)?,
             None,
             "{fault:?} left PID 1 alive"
         );
-        let healed = running.heal(node)?;
-        seen.push(format!("{} {took:.0?} + {healed:.1?}", fault.verb()));
+        running.heal(node)?;
         let now = running.boot_identity(node)?;
         assert!(
             now.is_some() && now != identity,
@@ -135,7 +138,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     running.run(node, &format!("systemd-run --quiet sh -c '{count}'"))?;
     let file = running.lab.paths().node(&node.name).join("var/etcd/count");
     let counts_on = |from: u64| {
-        patiently(|| {
+        eventually(|| {
             let count: u64 = std::fs::read_to_string(&file)?.trim().parse()?;
             expect(count > from, format!("more than {from}, not {count}"))
         })
@@ -172,7 +175,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     let expected = "stopped started stopped started stopped started stopped started \
                     suspended resumed suspended stopped defined started suspended";
     let mut heard: Vec<&str> = Vec::new();
-    patiently(|| {
+    eventually(|| {
         heard.extend(std::iter::from_fn(|| Some(changes.try_recv().ok()?.change)));
         // libvirt reports a destroyed container twice if it notices the exit before its own destroy call finishes.
         heard.dedup();
@@ -182,12 +185,11 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
 
     drop(running);
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok(seen.join(", "))
+    state.nothing_is_left()
 }
 
 /// Two labs with the same addresses can run side by side. A second lab with the same name is refused.
-pub fn labs_do_not_see_each_other(image: &NodeImage) -> Seen {
+pub fn labs_do_not_see_each_other(image: &NodeImage) -> Result {
     let (state, elsewhere) = (State::new()?, State::new()?);
     let [one, two] = [planned("gamma")?, planned("delta")?];
     let first = Running::start(state.path(), &one, image)?;
@@ -211,12 +213,11 @@ pub fn labs_do_not_see_each_other(image: &NodeImage) -> Seen {
     second.answers(&two.nodes[1])?;
     drop(second);
     state.down(&two)?;
-    state.nothing_is_left()?;
-    Ok("one was cut, healed and removed, the other did not notice".to_owned())
+    state.nothing_is_left()
 }
 
 /// regent detects killed libvirt daemons, and `enter` restarts them. The nodes keep running.
-pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
+pub fn dead_daemons_are_started_again(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned("epsilon")?);
     let (paths, node) = (state.lab(&plan), &plan.nodes[1]);
     let running = Running::start(state.path(), &plan, image)?;
@@ -264,12 +265,11 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     assert!(!freed.boot(node)?);
     drop(freed);
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok("the node lived on".to_owned())
+    state.nothing_is_left()
 }
 
 /// In a shared libvirt, regent creates and deletes only its own objects. Another lab plays the host of that libvirt.
-pub fn case_foreign(image: &NodeImage) -> Seen {
+pub fn a_shared_libvirt_keeps_its_own_domains(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned("machine")?);
     let (paths, node) = (state.lab(&plan), &plan.nodes[1]);
     let machine = Running::start(state.path(), &plan, image)?;
@@ -305,8 +305,7 @@ pub fn case_foreign(image: &NodeImage) -> Seen {
     // The simulated host lacks the cgroup2 hierarchy, which libvirt 9 cannot handle next to v1. The guest's own `down`
     // therefore missed its node's cgroup there.
     state.down(&planned("guest")?)?;
-    state.nothing_is_left()?;
-    Ok("a guest came and went, the machine's own domains stayed".to_owned())
+    state.nothing_is_left()
 }
 
 /// The init process of a foreign container.
@@ -348,8 +347,8 @@ fn a_namesake_lives_on(state: &State, lab: &Running, node: &NodePlan, image: &No
     lab.answers(node)
 }
 
-/// The part of [`case_foreign`] that runs on the simulated host.
-pub fn guest(image: &NodeImage) -> Seen {
+/// The part of [`a_shared_libvirt_keeps_its_own_domains`] that runs on the simulated host.
+pub fn guest(image: &NodeImage) -> Result {
     let state = State::new()?;
     let mut spec = ClusterSpec::new("guest".parse()?);
     spec.hypervisor.connect = Connect::Uri("lxc:///system".to_owned());
@@ -377,12 +376,11 @@ pub fn guest(image: &NodeImage) -> Seen {
     // Even without the record, the host remembers how to reach the nodes.
     std::fs::remove_file(state.lab(&plan).record())?;
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok(String::new())
+    state.nothing_is_left()
 }
 
-/// Kills `up` at many different moments. `down` must always clean up, and another `up` must always resume.
-pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
+/// Kills `up` at a sample of moments. `down` must always clean up, and another `up` must always resume.
+pub fn killed_at_any_moment(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned("zeta")?);
     let begin = || {
         let mut command = Command::new(std::env::current_exe()?);
@@ -394,12 +392,10 @@ pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
     expect(begin()?.wait()?.success(), "an undisturbed `up`")?;
     let took = u64::try_from(begun.elapsed().as_millis())?;
     state.down(&plan)?;
-    let rounds = if in_full() { 20 } else { 8 };
+    let rounds = 20;
     // The last moments fall after `up` has finished.
-    let moments: Vec<u64> = (0..rounds)
-        .map(|round| took * round * 5 / (rounds * 4))
-        .collect();
-    for (round, moment) in moments.iter().enumerate() {
+    let moments = (0..rounds).map(|round| took * round * 5 / (rounds * 4));
+    for (round, moment) in seed::sample(moments, 8).iter().enumerate() {
         let mut child = begin()?;
         std::thread::sleep(Duration::from_millis(*moment));
         child.kill()?;
@@ -411,15 +407,15 @@ pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
         let left = |error| format!("killed after {moment} ms: {error}");
         state.nothing_is_left().map_err(left)?;
     }
-    Ok(format!("{} times", moments.len()))
+    Ok(())
 }
 
 /// The process that [`killed_at_any_moment`] kills.
-pub fn up(image: &NodeImage, state: &Utf8Path) -> Seen {
+pub fn up(image: &NodeImage, state: &Utf8Path) -> Result {
     let plan = planned("zeta")?;
     let running = Running::start(state, &plan, image)?;
     for node in &plan.nodes[..3] {
         running.boot(node)?;
     }
-    Ok(String::new())
+    Ok(())
 }

@@ -1,26 +1,11 @@
 //! A lab's way out, on a simulated host.
 
-use std::fs;
-use std::process::Stdio;
+use crate::harness::lab::HostedLab;
+use crate::harness::outside::{self, Outside, Side};
+use crate::harness::prelude::*;
+use crate::harness::process::exits_with;
 
-use regent::store::image::NodeImage;
-
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::outside::{self, Daemon, Outside, Side};
-use crate::harness::process::{finish, said, says};
-use crate::harness::program::{PODS, Program};
-use crate::scenarios::{expect, patiently};
-
-/// One schedulable control-plane node, and no worker. The simulated host could not build the image cache's program.
-const CLUSTER: &str = "\
-apiVersion: regent/v1
-name: egress
-hypervisor: {driver: lxc}
-controlPlane: {count: 1, endpoint: none, schedulable: true}
-workers: {count: 0}
-imageCache: disabled
-";
+const CLUSTER: &str = "controlPlane: {count: 1, endpoint: none, schedulable: true}\nworkers: {count: 0}\nimageCache: disabled\n";
 
 /// A pod with its node's programs. `VOLUME` is a further directory of the node, at `/data`.
 pub const TOOLS: &str = "\
@@ -48,9 +33,9 @@ spec:
 ";
 
 /// Runs the command that follows in that pod.
-pub const IN_POD: [&str; 4] = ["kubectl", "exec", "deployment/app", "--"];
+pub const IN_POD: &str = "kubectl exec deployment/app --";
 
-const ON_NODE: [&str; 2] = ["ssh", "m1"];
+const ON_NODE: &str = "ssh m1 --";
 
 const SITE: &str = "http://www.example.test/";
 
@@ -58,179 +43,182 @@ const LAB_PROXY: &str = "-xhttp://198.18.0.1:3128";
 
 const PASSWORD: &str = "open-sesame";
 
-/// Egress is switched on and off while a pod runs. The host has its resolver, its proxy and a private service on its
-/// loopback.
-pub fn egress_is_switched_on_a_running_lab(_: &NodeImage) -> Seen {
-    let outside = Outside::new()?;
-    let program = Program::with(CLUSTER)?.on(&outside);
-    let told = program.down_after(switch(&program, &outside))?;
-    outside.end()?;
-    Ok(told)
+pub fn a_host_has_no_lab_yet(workspace: &Workspace) -> Result<HostedLab> {
+    HostedLab::new(workspace)
 }
 
-fn switch(program: &Program, outside: &Outside) -> Seen {
+/// Egress is switched on and off while a pod runs. The host has its resolver, its proxy and a private service on its
+/// loopback.
+pub fn egress_is_switched_on_a_running_lab(HostedLab { lab, outside }: &HostedLab) -> Result {
     let _resolver = stub_resolver(outside)?;
     let _site = outside.web(Side::Outside, "0.0.0.0:80", "outside")?;
-    let network = host_network(outside)?;
-    program.says(&["up"])?;
-    program.deploys(&TOOLS.replace("VOLUME", "/srv"))?;
-    let pods = program.says(&PODS)?;
-    is_sealed(program)?;
+    let host_network = || lab.shell("ip -4 route; ip -4 -brief address; iptables-save");
+    let network = host_network()?;
+    lab.write(CLUSTER)?;
+    lab.run("up")?;
+    lab.deploy(&TOOLS.replace("VOLUME", "/srv"))?;
+    let pods = lab.run(PODS)?;
+    is_sealed(lab)?;
 
-    program.write(&format!("{CLUSTER}network: {{egress: true}}\n"))?;
-    let preview = program.says(&["up", "--dry-run"])?;
-    expect(preview.contains("network.egress: false → true"), preview)?;
-    up_behind_a_proxy(program)?;
-    for from in [&IN_POD[..], &ON_NODE] {
-        patiently(|| fetches(program, from, &[SITE], "outside"))?;
+    lab.append("network: {egress: true}")?;
+    contains(lab.run("up --dry-run")?, "network.egress: false → true")?;
+    up_behind_a_proxy(lab)?;
+    for from in [IN_POD, ON_NODE] {
+        eventually(|| fetches(lab, from, SITE, "outside"))?;
     }
-    the_proxy_of_the_host_is_used(program, outside)?;
-    the_loopback_of_the_host_is_closed(program, outside)?;
-    let same = program.says(&PODS)? == pods;
-    expect(same, "the pod keeps running")?;
-    let same = host_network(outside)? == network;
-    expect(same, "the host's routes and firewall are as before")?;
+    the_proxy_of_the_host_is_used(lab, outside)?;
+    the_loopback_of_the_host_is_closed(lab, outside)?;
+    equal(lab.run(PODS)?, pods)?;
+    equal(host_network()?, network)?;
 
     // This `up` has no proxy variables, so the lab's proxy connects directly.
-    program.says(&["up"])?;
-    fetches(program, &IN_POD, &[LAB_PROXY, SITE], "outside")?;
-    program.is_as_planned()?;
-    program.says(&["snapshot", "save", "open"])?;
-    let restored = program.says(&["snapshot", "restore", "open"]);
-    program.says(&["snapshot", "rm", "open"])?;
-    restored?;
-    patiently(|| fetches(program, &IN_POD, &[SITE], "outside"))?;
+    lab.run("up")?;
+    fetches(lab, IN_POD, &format!("{LAB_PROXY} {SITE}"), "outside")?;
+    lab.is_unchanged()?;
+    lab.run("snapshot save open")?;
+    lab.run("snapshot restore open")?;
+    eventually(|| fetches(lab, IN_POD, SITE, "outside"))?;
 
-    program.write(CLUSTER)?;
-    program.says(&["up"])?;
-    is_sealed(program)?;
-    program.is_as_planned()?;
-    schedulable_changes_both_ways(program)?;
-    Ok(String::new())
+    lab.write(CLUSTER)?;
+    lab.run("up")?;
+    is_sealed(lab)?;
+    lab.is_unchanged()
 }
 
 /// Gives the host a resolver on its loopback, as systemd-resolved does.
-fn stub_resolver(outside: &Outside) -> Result<Daemon> {
+fn stub_resolver(outside: &Outside) -> Result<Background> {
     let mut stub = outside.command(Side::Host, "dnsmasq");
-    stub.args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv"])
-        .args(["--bind-interfaces", "--listen-address=127.0.0.53"])
-        .arg(format!("--server={}", outside::ADDRESS))
-        .stderr(Stdio::null());
-    let configuration = outside.directory().join("resolv.conf");
-    fs::write(configuration, "nameserver 127.0.0.53\n")?;
+    stub.args([
+        "--no-daemon",
+        "--conf-file=/dev/null",
+        "--no-resolv",
+        "--bind-interfaces",
+        "--listen-address=127.0.0.53",
+    ]);
+    stub.arg(format!("--server={}", outside::ADDRESS));
+    fs::write(
+        outside.directory().join("resolv.conf"),
+        "nameserver 127.0.0.53\n",
+    )?;
     outside.serve(Side::Host, stub, 53)
 }
 
-fn host_network(outside: &Outside) -> Result<String> {
-    let mut show = outside.command(Side::Host, "sh");
-    show.args(["-ec", "ip -4 route; ip -4 -brief address; iptables-save"]);
-    says(show)
+/// The arguments that run curl in the lab.
+fn curl(from: &str, arguments: &str) -> String {
+    format!("{from} /usr/bin/curl --silent --max-time 3 {arguments}")
 }
 
-/// Runs curl in the lab, and returns its exit code and its output.
-fn curl(program: &Program, from: &[&str], arguments: &[&str]) -> Result<(i32, String)> {
-    let curl = ["/usr/bin/curl", "--silent", "--max-time", "3"];
-    let words = from
-        .iter()
-        .copied()
-        .chain(curl)
-        .chain(arguments.iter().copied());
-    let output = program.regent(&words.collect::<Vec<_>>())?;
-    let code = output.status.code().ok_or_else(|| said(&output))?;
-    Ok((code, String::from_utf8(output.stdout)?))
+#[track_caller]
+fn fetches(lab: &Lab, from: &str, arguments: &str, body: &str) -> Result {
+    contains(lab.run(&curl(from, arguments))?, body)
 }
 
-fn fetches(program: &Program, from: &[&str], arguments: &[&str], body: &str) -> Result {
-    let (code, text) = curl(program, from, arguments)?;
-    let told = format!("`{body}` from {from:?} {arguments:?}, not `{text}` and code {code}");
-    expect(code == 0 && text.contains(body), told)
+/// curl exits with 7 for a refused connection, and with 28 after a timeout.
+#[track_caller]
+fn is_unreachable(lab: &Lab, from: &str, arguments: &str) -> Result {
+    let output = lab.output(&curl(from, arguments))?;
+    let has_failed = matches!(output.status.code(), Some(7 | 28));
+    expect(
+        has_failed,
+        format_args!(
+            "no connection from {from} {arguments}, not {}",
+            printed(&output)
+        ),
+    )
 }
 
-/// curl's exit codes for an unknown name, a refused connection and a timeout.
-const UNKNOWN: i32 = 6;
-const UNREACHABLE: [i32; 2] = [7, 28];
-
-fn is_unreachable(program: &Program, from: &[&str], arguments: &[&str]) -> Result {
-    let (code, text) = curl(program, from, arguments)?;
-    let told = format!("no connection from {from:?} {arguments:?}, not `{text}` and code {code}");
-    expect(UNREACHABLE.contains(&code), told)
-}
-
-fn is_sealed(program: &Program) -> Result {
-    for from in [&IN_POD[..], &ON_NODE] {
-        is_unreachable(program, from, &[outside::ADDRESS])?;
-        is_unreachable(program, from, &[LAB_PROXY, SITE])?;
-        let (code, _) = curl(program, from, &[SITE])?;
-        expect(code == UNKNOWN, format!("an unknown name, not code {code}"))?;
+fn is_sealed(lab: &Lab) -> Result {
+    const UNKNOWN_NAME: i32 = 6;
+    for from in [IN_POD, ON_NODE] {
+        is_unreachable(lab, from, outside::ADDRESS)?;
+        is_unreachable(lab, from, &format!("{LAB_PROXY} {SITE}"))?;
+        lab.refuses(&curl(from, SITE), UNKNOWN_NAME, &[])?;
     }
     Ok(())
 }
 
 /// Runs `up` with a proxy that has a password. Only the lab's proxy may learn it.
-fn up_behind_a_proxy(program: &Program) -> Result {
-    let mut up = program.command(&["up", "--verbose"])?;
-    up.env("http_proxy", format!("http://me:{PASSWORD}@127.0.0.1:3128"));
-    up.env("no_proxy", "direct.example.test");
-    let output = finish(up)?;
-    expect(output.status.success(), said(&output))?;
-    let paths = program.paths()?;
-    let mut texts = vec![said(&output)];
-    for file in [paths.record(), paths.events()] {
-        texts.push(fs::read_to_string(file)?);
+fn up_behind_a_proxy(lab: &Lab) -> Result {
+    let mut up = lab.command("up --verbose")?;
+    up.env("http_proxy", format!("http://me:{PASSWORD}@127.0.0.1:3128"))
+        .env("no_proxy", "direct.example.test");
+    lacks(printed(&exits_with(up, 0)?), PASSWORD)?;
+    for file in [lab.paths()?.record(), lab.paths()?.events()] {
+        lacks(fs::read_to_string(file)?, PASSWORD)?;
     }
     for process in fs::read_dir("/proc")? {
-        texts.extend(fs::read_to_string(process?.path().join("cmdline")));
+        lacks(
+            fs::read_to_string(process?.path().join("cmdline")).unwrap_or_default(),
+            PASSWORD,
+        )?;
     }
-    let leak = texts.iter().find(|text| text.contains(PASSWORD));
-    expect(leak.is_none(), format!("no password in {leak:?}"))
+    Ok(())
 }
 
-fn the_proxy_of_the_host_is_used(program: &Program, outside: &Outside) -> Result {
+fn the_proxy_of_the_host_is_used(lab: &Lab, outside: &Outside) -> Result {
     let proxy = outside.web(Side::Host, "127.0.0.1:3128", "proxied")?;
-    fetches(program, &IN_POD, &[LAB_PROXY, SITE], "proxied")?;
-    let direct = [LAB_PROXY, "http://direct.example.test/"];
-    fetches(program, &IN_POD, &direct, "outside")?;
-    let tunnel = [LAB_PROXY, "--proxytunnel", SITE];
-    fetches(program, &ON_NODE, &tunnel, "outside")?;
+    fetches(lab, IN_POD, &format!("{LAB_PROXY} {SITE}"), "proxied")?;
+    fetches(
+        lab,
+        IN_POD,
+        &format!("{LAB_PROXY} http://direct.example.test/"),
+        "outside",
+    )?;
+    fetches(
+        lab,
+        ON_NODE,
+        &format!("{LAB_PROXY} --proxytunnel {SITE}"),
+        "outside",
+    )?;
     let requests = proxy.requests();
-    let has_password = |request: &str| request.contains("Basic bWU6b3Blbi1zZXNhbWU=");
-    let told = format!("one request with the password, not {requests:?}");
-    expect(matches!(&requests[..], [one] if has_password(one)), told)
+    let has_password = matches!(&requests[..], [one] if one.contains("Basic bWU6b3Blbi1zZXNhbWU="));
+    expect(
+        has_password,
+        format_args!("one request with the password, not {requests:?}"),
+    )
 }
 
-fn the_loopback_of_the_host_is_closed(program: &Program, outside: &Outside) -> Result {
+fn the_loopback_of_the_host_is_closed(lab: &Lab, outside: &Outside) -> Result {
     let private = outside.web(Side::Host, "127.0.0.1:8080", "private")?;
     let next_to_resolver = outside.web(Side::Host, "127.0.0.53:8080", "private")?;
     // The lab's gateway, the stack's gateway and DNS server, and the names that every machine has for itself.
-    let lab = ["198.18.0.1", "169.254.53.2", "169.254.53.3"];
-    let own = ["0.0.0.0", "127.0.0.1", "localhost"];
-    for host in lab.into_iter().chain(own) {
+    let (gateways, own) = (
+        ["198.18.0.1", "169.254.53.2", "169.254.53.3"],
+        ["0.0.0.0", "127.0.0.1", "localhost"],
+    );
+    for host in gateways.into_iter().chain(own) {
         // The node has no server on this port, and neither has the pod.
-        for from in [&IN_POD[..], &ON_NODE] {
-            is_unreachable(program, from, &[&format!("http://{host}:8080/")])?;
+        for from in [IN_POD, ON_NODE] {
+            is_unreachable(lab, from, &format!("http://{host}:8080/"))?;
         }
     }
     for host in own {
-        let through = [LAB_PROXY, &format!("http://{host}:8080/")];
-        fetches(program, &IN_POD, &through, "a lab must not reach")?;
+        fetches(
+            lab,
+            IN_POD,
+            &format!("{LAB_PROXY} http://{host}:8080/"),
+            "a lab must not reach",
+        )?;
     }
-    let requests = [private.requests(), next_to_resolver.requests()].concat();
-    expect(requests.is_empty(), format!("no request, not {requests:?}"))
+    equal(
+        [private.requests(), next_to_resolver.requests()].concat(),
+        Vec::<String>::new(),
+    )
 }
 
-fn schedulable_changes_both_ways(program: &Program) -> Result {
+pub fn schedulable_changes_both_ways(HostedLab { lab, .. }: &HostedLab) -> Result {
     for schedulable in [false, true] {
-        program.write(&CLUSTER.replace("true", &schedulable.to_string()))?;
-        let preview = program.says(&["up", "--dry-run"])?;
-        expect(preview.contains("taints"), preview)?;
-        program.says(&["up"])?;
-        let fields = "--output=jsonpath={.spec.taints}{.metadata.labels}";
-        let node = program.says(&["kubectl", "get", "node", "m1", fields])?;
+        lab.write(&CLUSTER.replace("true", &schedulable.to_string()))?;
+        contains(lab.run("up --dry-run")?, "taints")?;
+        lab.run("up")?;
+        let node = lab.get("node m1", ".spec.taints}{.metadata.labels")?;
         for mark in ["NoSchedule", "exclude-from-external-load-balancers"] {
-            let told = format!("`{mark}` unless schedulable ({schedulable}): {node}");
-            expect(node.contains(mark) != schedulable, told)?;
+            expect(
+                node.contains(mark) != schedulable,
+                format_args!("`{mark}` unless schedulable ({schedulable}): {node}"),
+            )?;
         }
-        program.is_as_planned()?;
+        lab.is_unchanged()?;
     }
     Ok(())
 }

@@ -16,8 +16,10 @@ use regent::infra::provider::Fault;
 use regent::plan::NodePlan;
 use regent::store::image::NodeImage;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::{Result, Running, State, holder, planned_machines};
+use crate::harness::bare_lab::{Running, holder, planned_machines};
+use crate::harness::check::Result;
+use crate::harness::state::State;
+use crate::harness::store;
 
 /// Longer etcd timers, because emulated members need seconds for an election.
 const TIMERS: &str = "--heartbeat-interval 500 --election-timeout 5000";
@@ -33,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Three members serve a continuous writer while the leader's machine loses power, is killed, is disconnected and is
 /// paused.
-pub fn etcd_durability(image: &NodeImage) -> Seen {
+pub fn etcd_keeps_every_write_through_faults(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("iota", 3)?);
     let members: Vec<_> = plan.control_plane().collect();
     let running = Running::start(state.path(), &plan, image)?;
@@ -49,30 +51,25 @@ pub fn etcd_durability(image: &NodeImage) -> Seen {
         begin(&running, member, &members)?;
     }
     let etcd = Etcd {
-        program: program(image)?,
+        program: store::part("etcdctl-")?.to_owned(),
         holder: holder(&state.lab(&plan))?,
         members: members.iter().map(|node| endpoint(node)).collect(),
     };
     let writer = Writer::start(&etcd);
     writer.more(5, CAUGHT_UP)?;
 
-    let mut seen = Vec::new();
     for fault in [Fault::PowerCut, Fault::Kill, Fault::LinkDown, Fault::Pause] {
         let leader = etcd.leader(&members)?;
         running.inject(leader, fault)?;
-        let silent = writer.more(5, BACK)?;
+        writer.more(5, BACK)?;
         running.heal(leader)?;
         etcd.agree(&writer)?;
-        seen.push(format!("{} {} {silent:.1?}", fault.verb(), leader.name));
     }
     let (acknowledged, unknown) = writer.stop();
+    println!("        {acknowledged} writes acknowledged, {unknown} indeterminate");
     drop(running);
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok(format!(
-        "{acknowledged} acknowledged, all on every member, {unknown} unknown; five more after: {}",
-        seen.join(", ")
-    ))
+    state.nothing_is_left()
 }
 
 /// Installs and starts an etcd member as a service that starts at boot.
@@ -116,18 +113,10 @@ fn endpoint(node: &NodePlan) -> String {
     format!("http://{}:2379", node.address)
 }
 
-/// Returns the store's `etcdctl`. It runs on the host, without emulation.
-fn program(image: &NodeImage) -> Result<Utf8PathBuf> {
-    let found = image
-        .parts
-        .iter()
-        .find(|(name, _)| name.starts_with("etcdctl-"));
-    Ok(found.ok_or("no etcdctl in the store")?.1.clone())
-}
-
 /// An `etcdctl` client for the members' client URLs.
 #[derive(Debug, Clone)]
 struct Etcd {
+    /// It runs on the host, without emulation.
     program: Utf8PathBuf,
     holder: u64,
     members: Vec<String>,
@@ -239,8 +228,8 @@ impl Writer {
         lock(&self.ledger.acknowledged).clone()
     }
 
-    /// Waits until `count` more writes are acknowledged. Returns how long that took.
-    fn more(&self, count: usize, deadline: Duration) -> Result<Duration> {
+    /// Waits until `count` more writes are acknowledged.
+    fn more(&self, count: usize, deadline: Duration) -> Result {
         let (begun, before) = (Instant::now(), self.acknowledged().len());
         while self.acknowledged().len() < before + count {
             if begun.elapsed() > deadline {
@@ -249,7 +238,7 @@ impl Writer {
             }
             thread::sleep(PAUSE);
         }
-        Ok(begun.elapsed())
+        Ok(())
     }
 
     /// Stops the writer. Returns the numbers of acknowledged and indeterminate writes.

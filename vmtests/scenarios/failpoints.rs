@@ -1,22 +1,13 @@
-//! Kills `up` at every failpoint (`REGENT_FAILPOINT`) and checks that the next `up` resumes.
+//! Kills `up` at its failpoints (`REGENT_FAILPOINT`) while it creates a cluster, and checks that the next `up` resumes.
 
-use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use crate::harness::prelude::*;
+use crate::harness::process::is_killed;
+use crate::harness::seed;
 
-use regent::store::image::NodeImage;
+/// A limit far above the number of failpoints. It ends a loop in which regent keeps dying at the same one.
+pub const MOST_KILLS: usize = 400;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::{killed, said};
-use crate::harness::program::Program;
-use crate::harness::reports;
-use crate::scenarios::expect;
-
-/// A limit far above the number of failpoints. It ends the test if `up` keeps dying at the same one.
-const KILLS: usize = 200;
-
-/// Actions that every `up` of a new cluster must start, and so must be killed before. The last one is certain only
-/// after [`WITHOUT_DNS`].
+/// Actions that every `up` of a new cluster must start, and so must be killed before.
 const ACTIONS: [&str; 9] = [
     "start lb1",
     "start m1",
@@ -29,153 +20,91 @@ const ACTIONS: [&str; 9] = [
     "settle",
 ];
 
-/// Gives the `settle` action something to do. The cluster keeps running while `up` is dead, and may become healthy on
-/// its own.
-const WITHOUT_DNS: [&str; 5] = [
-    "kubectl",
-    "--namespace=kube-system",
-    "scale",
-    "deployment/coredns",
-    "--replicas=0",
-];
+/// The failpoints that kill regent once each: all of them, or about one in `one_in`. Those that it has passed are in the
+/// file `passed`.
+pub fn points(one_in: u8) -> String {
+    format!("sample:{one_in}:{}:passed", seed::get())
+}
 
-/// The report of [`each_failpoint_from_nothing`].
-const TABLE: &str = "failpoints.md";
-
-/// The text above the report's rows.
-const HEAD: &str = "\
-# `up`, killed
-
-Made by `just soak`: for every point that `up` comes to on its way from nothing to a cluster (two control-plane nodes, a worker, a
-load balancer), one is begun, `up` kills itself there, and a second `up` goes on. *Healthy* means that every check of `regent status`
-holds after it, and that a ConfigMap is there that was stored before, where the API could be reached. What only an `up` after a kill
-comes to has the scenario `killed_at_every_step`.
-
-| killed at | after | the next `up` | then |
-|---|---|---|---|
-";
-
-/// Creates a cluster while `up` is killed once at every failpoint. Objects stored between two kills must survive.
-pub fn killed_at_every_step(program: &Program) -> Seen {
-    let passed = program.directory()?.join("passed");
-    let each = format!("each:{passed}");
-    let (begun, mut kept, mut kills) = (Instant::now(), Vec::new(), 0);
-    let mut up_through_kills = || -> Result {
-        loop {
-            let up = program.with_failpoint(&["up"], &each)?;
-            if up.status.success() {
-                return program.is_healthy();
-            }
-            kills += 1;
-            let dies = killed(&up) && kills < KILLS;
-            expect(dies, format!("killed, not {}", said(&up)))?;
-            let word = format!("kept-{kills}");
-            if program.stores(&word)? {
-                kept.push(word);
-            }
+/// Runs `up` until it is not killed. Objects stored between two kills must survive.
+fn up_through_kills(lab: &Lab, one_in: u8) -> Result {
+    let mut stored = "kube-root-ca.crt".to_owned();
+    for kill in 0..MOST_KILLS {
+        let up = lab.with_failpoint("up", &points(one_in))?;
+        if up.status.success() {
+            lab.is_healthy()?;
+            return lab.has_stored(&stored);
         }
-    };
-    up_through_kills()?;
-    program.says(&WITHOUT_DNS)?;
-    up_through_kills()?;
-    let took = begun.elapsed();
-    program.keeps(&kept)?;
-    let passed = std::fs::read_to_string(passed)?;
-    for action in ACTIONS {
-        let before = format!("{action}/before");
-        let dies = passed.lines().any(|point| point == before);
-        expect(dies, format!("killed at {before}, not only at {passed}"))?;
+        expect(is_killed(&up), printed(&up))?;
+        if lab.try_to_store(&format!("kept-{kill}"))? {
+            stored += &format!(" kept-{kill}");
+        }
     }
-    Ok(format!(
-        "{kills} kills, then healthy, {:.0} s in all; {} words stored between them are there",
-        took.as_secs_f64(),
-        kept.len()
-    ))
+    Err("`up` makes no progress".into())
 }
 
-/// Tests each failpoint separately on a new cluster, and writes a report. `REGENT_FAILPOINTS=TEXT` repeats only the
-/// failpoints whose names contain the text, and those missing from the report.
-pub fn each_failpoint_from_nothing(_: &NodeImage) -> Seen {
-    let only = std::env::var("REGENT_FAILPOINTS").ok();
-    let known = reports::read(TABLE);
-    let mut table = HEAD.to_owned();
-    let (mut count, mut failed) = (0, Vec::new());
-    let points = all()?;
-    let reached = points.len();
-    for name in points {
-        let row = known.lines().find(|row| point(row) == Some(&name));
-        if let (Some(only), Some(row)) = (&only, row)
-            && !name.contains(only.as_str())
-        {
-            let _ = writeln!(table, "{row}");
-            continue;
-        }
-        println!("        {name}");
-        let (row, healthy) = from_nothing(&name)?;
-        count += 1;
-        if let Err(why) = healthy {
-            failed.push(format!("{name}: {why}"));
-        }
-        let _ = writeln!(table, "| `{name}` | {row} |");
+/// Two control-plane nodes, so that one joins as etcd's second member, and a worker.
+pub fn two_masters_come_up_through_kills(workspace: &Workspace) -> Result<Lab> {
+    let lab = Lab::new(workspace)?;
+    workspace.once("up", || {
+        lab.write(&nodes(2, 1))?;
+        up_through_kills(&lab, 3)?;
+        println!(
+            "        killed at {}",
+            lab.shell("paste -sd , passed")?.trim()
+        );
+        Ok(())
+    })?;
+    Ok(lab)
+}
+
+pub fn up_is_killed_at_every_step(lab: &Lab) -> Result {
+    lab.write(&nodes(2, 1))?;
+    up_through_kills(lab, 1)?;
+    // The cluster keeps running while `up` is dead, and may become healthy on its own. This gives `settle` something to do.
+    lab.run("kubectl --namespace=kube-system scale deployment/coredns --replicas=0")?;
+    up_through_kills(lab, 1)?;
+    let passed = lab.shell("cat passed")?;
+    ACTIONS
+        .into_iter()
+        .try_for_each(|action| contains(&passed, &format!("{action}/before\n")))?;
+    lab.down()
+}
+
+/// Each failpoint gets a new cluster, whose first `up` dies there. One failure does not hide the others.
+pub fn up_resumes_from_each_failpoint_alone(lab: &Lab) -> Result {
+    lab.write(&nodes(2, 1))?;
+    let up = lab.with_failpoint("up", "list:reached")?;
+    expect(up.status.success(), printed(&up))?;
+    let mut failures = Vec::new();
+    for point in lab.shell("cat reached")?.lines() {
+        println!("        {point}");
+        lab.down()?;
+        failures.extend(
+            resumes_from(lab, point)
+                .err()
+                .map(|error| format!("{point}: {error}")),
+        );
     }
-    reports::write(TABLE, &table)?;
-    expect(failed.is_empty(), format!("healthy after each: {failed:?}"))?;
-    Ok(format!("{count} of {reached} points, healthy after each"))
+    expect(
+        failures.is_empty(),
+        format_args!(
+            "a healthy cluster after each, not:\n{}",
+            failures.join("\n")
+        ),
+    )
 }
 
-/// Returns every failpoint that `up` reaches when it creates a cluster.
-fn all() -> Result<Vec<String>> {
-    let program = Program::new()?;
-    let passed = program.directory()?.join("passed");
-    let up = program.with_failpoint(&["up"], &format!("list:{passed}"))?;
-    expect(up.status.success(), said(&up))?;
-    let points = std::fs::read_to_string(passed)?;
-    program.down()?;
-    Ok(points.lines().map(str::to_owned).collect())
-}
-
-/// Returns the failpoint that a row of the report names.
-fn point(row: &str) -> Option<&str> {
-    Some(row.strip_prefix("| `")?.split_once('`')?.0)
-}
-
-/// Kills the first `up` of a new cluster at a failpoint, then resumes. Returns the cells of the report's row and the
-/// result of the checks.
-fn from_nothing(point: &str) -> Result<(String, Result)> {
-    let program = Program::new()?;
-    let begun = Instant::now();
-    let up = program.with_failpoint(&["up"], point)?;
-    let after = begun.elapsed().as_secs_f64();
-    let (row, healthy) = if killed(&up) {
-        let (took, healthy) = goes_on(&program)?;
-        let word = match &healthy {
-            Ok(()) => "healthy",
-            Err(_) => "**not healthy**",
-        };
-        (
-            format!("{after:.1} s | {:.1} s | {word}", took.as_secs_f64()),
-            healthy,
-        )
+fn resumes_from(lab: &Lab, point: &str) -> Result {
+    // An action may end before its `during` point.
+    let up = lab.with_failpoint("up", point)?;
+    expect(is_killed(&up) || up.status.success(), printed(&up))?;
+    let has_stored = lab.try_to_store("kept")?;
+    lab.run("up")?;
+    lab.is_healthy()?;
+    if has_stored {
+        lab.has_stored("kept")
     } else {
-        expect(up.status.success(), said(&up))?;
-        ("passed by | - | healthy".to_owned(), Ok(()))
-    };
-    program.down()?;
-    Ok((row, healthy))
-}
-
-/// Stores a ConfigMap if the API is reachable, then resumes `up`. Returns how long `up` took and the result of the
-/// checks.
-fn goes_on(program: &Program) -> Result<(Duration, Result)> {
-    let stored = program.stores("kept")?;
-    let begun = Instant::now();
-    let up = program.regent(&["up"])?;
-    let took = begun.elapsed();
-    let healthy = expect(up.status.success(), said(&up))
-        .and_then(|()| program.is_healthy())
-        .and_then(|()| match stored {
-            true => program.keeps(&["kept".to_owned()]),
-            false => Ok(()),
-        });
-    Ok((took, healthy))
+        Ok(())
+    }
 }

@@ -1,7 +1,6 @@
 //! Checks for faults that leave a node running, shared by both drivers. Each fault must have an observable effect,
 //! which ends when it is healed.
 
-use std::error::Error;
 use std::time::{Duration, Instant};
 
 use regent::config::Driver;
@@ -9,11 +8,8 @@ use regent::infra::fault::{Impairment, Reach};
 use regent::infra::provider::{Fault, Strength};
 use regent::plan::NodePlan;
 
-use crate::harness::lab::Running;
-use crate::harness::runner::in_full;
-use crate::scenarios::{expect, patiently};
-
-type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+use crate::harness::bare_lab::Running;
+use crate::harness::check::{Result, eventually, expect};
 
 /// The injected packet delay. It is far above the ping time on a busy machine.
 const LATE: Duration = Duration::from_millis(400);
@@ -57,7 +53,7 @@ pub fn packets(running: &Running, witness: &NodePlan, node: &NodePlan, driver: D
                 "it answers late",
             )?;
             running.lift(node)?;
-            patiently(|| {
+            eventually(|| {
                 expect(
                     round_trip(running, witness, node)? < LATE,
                     "it answers in time",
@@ -95,8 +91,7 @@ pub fn needs_of_etcd(running: &Running, node: &NodePlan) -> Result {
     Ok(())
 }
 
-/// Checks the faults that need a virtual machine: clock skew, and a full or slow disk. The long suite adds a reset,
-/// after which an emulated machine boots for half a minute.
+/// Checks the faults that need a virtual machine: clock skew, a full or slow disk, and a reset.
 pub fn machine(running: &Running, node: &NodePlan) -> Result {
     let hour = Duration::from_secs(3600);
     running.impair(node, Impairment::ClockAhead(hour))?;
@@ -129,16 +124,13 @@ pub fn machine(running: &Running, node: &NodePlan) -> Result {
         format!("ten synced writes take {slow:.1?}"),
     )?;
     running.on(running.provider.heal(&node.name))?;
-    patiently(|| {
+    eventually(|| {
         let again = synced_writes(running, node)?;
         expect(
             again < slow,
             format!("{quick:.1?}, slowed {slow:.1?}, healed {again:.1?}"),
         )
     })?;
-    if !in_full() {
-        return Ok(());
-    }
 
     let boot = || running.run(node, "cat /proc/sys/kernel/random/boot_id");
     let (before, identity) = (boot()?, running.boot_identity(node)?);
@@ -174,7 +166,7 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
         running.impair(node, what)?;
         expect(shows()?, format!("{what:?}"))?;
         running.run(node, FIRES)?;
-        patiently(|| expect(!shows()?, format!("no {what:?} afterwards")))?;
+        eventually(|| expect(!shows()?, format!("no {what:?} afterwards")))?;
     }
     let before = running.run(node, "cat /proc/sys/kernel/random/boot_id")?;
     let script = include_str!("../../src/infra/provider/machines/node.sh");

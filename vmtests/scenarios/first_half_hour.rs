@@ -4,18 +4,17 @@ use std::process::Command;
 
 use camino::Utf8PathBuf;
 use regent::event::Events;
-use regent::store::image::{self, NodeImage};
-use regent_testing::registry::Registry;
+use regent::store::image;
+use regent_testing::registry::{Options, Registry};
 
-use crate::harness::cluster::Seen;
 use crate::harness::images::Images;
-use crate::harness::lab::Result;
-use crate::harness::outside::{Outside, Side};
-use crate::harness::process::says;
-use crate::harness::program::Program;
-use crate::harness::{place, third_party};
-use crate::scenarios::image_cache::options;
-use crate::scenarios::{expect, patiently};
+use crate::harness::lab::HostedLab;
+use crate::harness::outside::Side;
+use crate::harness::prelude::*;
+use crate::harness::store;
+use crate::harness::third_party::{HELM, KUBECTL};
+use crate::harness::verdicts::judge;
+use crate::runner::journey::Fixture;
 
 const FILES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -25,154 +24,163 @@ const IMAGE: &str = "registry.example.test:5000/shop/web:1";
 const REGISTRIES: &str = "registries: {'registry.example.test:5000': {tls: none}}\n";
 const CURL: &str = "curl --silent --show-error --fail --max-time 10";
 
-/// The user `ada` on a simulated host. Her home is the program's directory.
-struct User<'a> {
-    outside: &'a Outside,
-    program: &'a Program,
+/// The user `ada` on a simulated host. Her home is the lab's directory.
+pub struct User {
+    registry: Registry,
+    host: HostedLab,
+    /// What her application answers. It comes from its volume.
+    page: String,
 }
 
-impl User<'_> {
+impl Fixture for User {
+    fn end(self) -> Result {
+        drop(self.registry);
+        self.host.end()
+    }
+}
+
+impl User {
     fn shell(&self, line: &str) -> Result<Command> {
-        let home = self.program.directory()?;
-        let mut command = self.outside.command(Side::Host, "setpriv");
+        let (lab, store) = (&self.host.lab, store::path());
+        let (home, state) = (lab.directory(), lab.paths()?.state());
+        let mut command = self.host.outside.command(Side::Host, "setpriv");
         command.args(["--reuid=ada", "--regid=ada", "--clear-groups", "env", "-i"]);
-        command.args([&format!("HOME={home}"), "PATH=/usr/local/bin:/usr/bin:/bin"]);
-        for (name, value) in self.program.command(&[])?.get_envs() {
-            let value = value.unwrap_or_default().display();
-            command.arg(format!("{}={value}", name.display()));
-        }
+        command.args(["PATH=/usr/local/bin:/usr/bin:/bin", "REGENT_SOURCE=build"]);
+        command.args([
+            format!("HOME={home}"),
+            format!("REGENT_STATE={state}"),
+            format!("REGENT_STORE={store}"),
+        ]);
         command.args(["sh", "-euc", &format!("cd; {line}")]);
         Ok(command)
     }
 
     /// Runs a command line, requires success, and returns its standard output.
+    #[track_caller]
     fn types(&self, line: &str) -> Result<String> {
-        says(self.shell(line)?)
+        succeeds(self.shell(line)?)
     }
 
-    fn ask_the_shop(&self) -> Result<String> {
+    fn ask_by_port(&self) -> Result<String> {
         self.types(&format!("{CURL} http://localhost:8080/"))
     }
-}
 
-/// The file from `init` gives a lab in which Helm installs a chart with a claim and a LoadBalancer Service. The
-/// application survives a power cut, `stop` and `start`. A second lab gets its image while the registry is off.
-pub fn a_first_half_hour(_: &NodeImage) -> Seen {
-    let outside = Outside::new()?;
-    let program = Program::with("")?.on(&outside);
-    let home = program.directory()?;
-    let mut copy = Command::new("cp");
-    copy.args(["-r", &format!("{FILES}/chart"), home.as_str()]);
-    says(copy)?;
-    let mut add_user = outside.command(Side::Host, "sh");
-    add_user.arg(format!("{FILES}/add-user.sh"));
-    add_user.args([outside.directory(), home, &place::directories().1]);
-    add_user.args([
-        env!("CARGO_BIN_EXE_regent"),
-        third_party::HELM,
-        third_party::KUBECTL,
-    ]);
-    says(add_user)?;
-
-    let mut registry = Registry::start(options(&outside, 5000)?)?;
-    let archive =
-        Images::of_program("busybox", &busybox()?, outside.directory())?.write(IMAGE, "shop", 1)?;
-    registry.push_archive(archive.as_std_path(), "shop/web:1")?;
-
-    let user = User {
-        outside: &outside,
-        program: &program,
-    };
-    let seen = program.down_after(first_lab(&user))?;
-    registry.stop();
-    program.down_after(second_lab(&user))?;
-    Ok(seen)
+    fn ask_by_address(&self) -> Result<String> {
+        let address = self
+            .types("kubectl get service shop -o 'jsonpath={.status.loadBalancer.ingress[0].ip}'")?;
+        self.types(&format!("sudo regent exec -- {CURL} http://{address}/"))
+    }
 }
 
 /// Returns the static busybox of the virtual machines' initrd.
 fn busybox() -> Result<Utf8PathBuf> {
-    let store = place::directories().1;
-    image::realise_kernel(&store, &Events::none())?;
-    let paths = store.read_dir_utf8()?.flatten();
-    let mut found = paths
-        .filter(|path| path.file_name().contains("-boot-packages-"))
-        .map(|path| path.path().join("usr/bin/busybox"));
-    Ok(found.next().ok_or("the store has no busybox")?)
+    image::realise_kernel(&store::path(), &Events::none())?;
+    let mut paths = store::path().read_dir_utf8()?.flatten();
+    let packages = paths.find(|path| path.file_name().contains("-boot-packages-"));
+    Ok(packages
+        .ok_or("the store has no busybox")?
+        .path()
+        .join("usr/bin/busybox"))
 }
 
-fn first_lab(user: &User<'_>) -> Seen {
-    user.types("rm cluster.yaml; regent init")?;
-    let file = user.program.file()?;
-    let written = std::fs::read_to_string(&file)?.replace("name: demo", "name: first");
-    let ports = "ports: [{hostPort: 8080, service: default/shop}]\n";
-    user.program
-        .write(&format!("{written}{REGISTRIES}{ports}"))?;
-    // The simulated host cannot download the sources of the add-ons and the image cache.
-    Program::with(&std::fs::read_to_string(&file)?)?.build()?;
+/// Only the name is changed, so that a lab `demo` of this machine's owner is left alone.
+pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
+    let host = HostedLab::new(workspace)?;
+    let HostedLab { lab, outside } = &host;
+    let (home, scratch) = (lab.directory(), outside.directory());
+    lab.shell(&format!(
+        "rm cluster.yaml; cp -r {FILES}/chart .
+        sh {FILES}/add-user.sh {scratch} {home} $REGENT_STORE {REGENT} {HELM} {KUBECTL}"
+    ))?;
+    let registry = Registry::start(Options {
+        port: 5000,
+        ..outside.registry(Side::Outside)?
+    })?;
+    let archive = Images::of_program("busybox", &busybox()?, scratch)?.write(IMAGE, "shop", 1)?;
+    registry.push_archive(archive.as_std_path(), "shop/web:1")?;
+
+    let user = User {
+        registry,
+        host,
+        page: String::new(),
+    };
+    user.types("regent init")?;
+    let lab = &user.host.lab;
+    lab.edit("name: demo", &format!("name: {}", lab.name()))?;
+    // The simulated host cannot download the sources of the add-ons.
+    let builder = Lab::second(workspace)?;
+    builder.put("cluster.yaml", lab.text()?)?;
+    builder.run_for_hours("store build")?;
 
     user.types("sudo regent up")?;
-    let context = user.types("kubectl config current-context")?;
-    expect(context == "regent-first\n", context)?;
+    equal(
+        user.types("kubectl config current-context")?,
+        format!("regent-{}\n", lab.name()),
+    )?;
+    Ok(user)
+}
+
+pub fn the_first_verdict_is_a_pass(user: &User) -> Result {
+    let verdict = judge(|| user.shell("sudo regent verify --json"))?;
+    expect(verdict["verdict"] == "pass", &verdict["reasons"])?;
+    equal(&verdict["subject"]["versions"]["tuning"], "fastest")
+}
+
+/// The chart has a claim and a LoadBalancer Service, and its image comes from a registry.
+pub fn helm_installs_an_application(user: &mut User) -> Result {
+    user.host.lab.append(&format!(
+        "{REGISTRIES}ports: [{{hostPort: 8080, service: default/shop}}]"
+    ))?;
+    user.types("sudo regent up")?;
     user.types(&format!(
         "helm install shop ./chart --set image={IMAGE} --wait --timeout 3m"
     ))?;
-    let id = patiently(|| user.ask_the_shop())?;
-    let address =
-        user.types("kubectl get service shop -o 'jsonpath={.status.loadBalancer.ingress[0].ip}'")?;
-    let by_address =
-        patiently(|| user.types(&format!("sudo regent exec -- {CURL} http://{address}/")))?;
-    expect(
-        by_address == id,
-        format!("{id} at {address}, not {by_address}"),
-    )?;
+    user.page = eventually(|| user.ask_by_port())?;
+    equal(&eventually(|| user.ask_by_address())?, &user.page)
+}
 
+pub fn the_application_survives_a_masters_power_cut(user: &User) -> Result {
     user.types("sudo regent node power-cut m1")?;
-    for _ in 0..10 {
-        expect(user.ask_the_shop()? == id, "the same answer after the cut")?;
-    }
-    patiently(|| {
+    (0..10).try_for_each(|_| equal(&user.ask_by_port()?, &user.page))?;
+    eventually(|| {
         user.types(
             "kubectl create configmap after-the-cut --dry-run=client -o yaml | kubectl apply -f -",
         )
     })?;
-
-    user.types("sudo regent stop")?;
-    expect(user.ask_the_shop().is_err(), "a stopped lab has no port")?;
-    user.types("sudo regent start")?;
-    expect(
-        patiently(|| user.ask_the_shop())? == id,
-        "the volume's data",
-    )?;
-    user.types("kubectl get configmap after-the-cut")?;
-
-    user.types("sudo regent down")?;
-    let contexts = user.types("kubectl config get-contexts --output name")?;
-    expect(contexts.is_empty(), format!("no context, not {contexts}"))?;
-    let listening = user.types("ss --no-header --listening --tcp --udp --numeric")?;
-    expect(
-        listening.is_empty(),
-        format!("no listener, not {listening}"),
-    )?;
-    let of_root = user.types("find . ! -user ada ! -name evidence")?;
-    expect(
-        of_root.is_empty(),
-        format!("no files of root, not {of_root}"),
-    )?;
-    Ok(format!(
-        "the chart answered at {address} through a power cut, stop and start"
-    ))
+    equal(&eventually(|| user.ask_by_address())?, &user.page)
 }
 
-fn second_lab(user: &User<'_>) -> Seen {
-    user.program.write(&format!(
-        "apiVersion: regent/v1\nname: second\ncontrolPlane: {{count: 1, endpoint: none, schedulable: true}}\n\
-         workers: {{count: 0}}\nnetwork: {{egress: true}}\nkubeconfig: {{context: true}}\n{REGISTRIES}"
+pub fn stop_and_start_keep_the_data(user: &User) -> Result {
+    user.types("sudo regent stop")?;
+    expect(user.ask_by_port().is_err(), "no port of a stopped lab")?;
+    user.types("sudo regent start")?;
+    equal(&eventually(|| user.ask_by_port())?, &user.page)?;
+    user.types("kubectl get configmap after-the-cut").map(drop)
+}
+
+/// No context, no listener, and no file of root in her home.
+pub fn down_leaves_the_user_nothing(user: &User) -> Result {
+    user.types("sudo regent down")?;
+    equal(user.types("kubectl config get-contexts --output name")?, "")?;
+    equal(
+        user.types("ss --no-header --listening --tcp --udp --numeric")?,
+        "",
+    )?;
+    equal(user.types("find . ! -user ada ! -name evidence")?, "")
+}
+
+pub fn the_next_lab_needs_no_registry(user: &mut User) -> Result {
+    user.registry.stop();
+    user.host.lab.write(&format!(
+        "controlPlane: {{count: 1, endpoint: none, schedulable: true}}\nworkers: {{count: 0}}\n\
+         network: {{egress: true}}\nkubeconfig: {{context: true}}\n{REGISTRIES}"
     ))?;
     user.types("sudo regent up")?;
-    patiently(|| {
+    eventually(|| {
         user.types(&format!(
             "kubectl run web --image={IMAGE} --command -- /busybox sleep 600"
         ))
     })?;
     user.types("kubectl wait --for=condition=Ready pod/web --timeout=90s")
+        .map(drop)
 }

@@ -28,9 +28,9 @@ if [ -n "$bundle" ]; then
 fi
 "$regent" up >&2
 lap up
-status=0
-"$regent" verify >&2 || status=$?
+# VERIFY may hold more arguments. A verdict other than a pass has the exit code 1.
+# shellcheck disable=SC2086
+"$regent" verify ${VERIFY:-} >&2 || [ $? = 1 ]
 lap verdict
 "$regent" doctor --json >doctor.json
 "$regent" store verify >&2
-exit "$status"

@@ -2,19 +2,14 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
-use regent::store::image::NodeImage;
 use regent_testing::registry::{Options, Registry};
 
-use crate::harness::cluster::Seen;
 use crate::harness::images::{Images, Pod};
-use crate::harness::lab::Result;
-use crate::harness::outside::{ADDRESS, Outside, Side};
-use crate::harness::place;
-use crate::harness::process::says;
-use crate::harness::program::{FAILED, Program};
-use crate::scenarios::{expect, patiently};
+use crate::harness::lab::HostedLab;
+use crate::harness::outside::{ADDRESS, Side};
+use crate::harness::prelude::*;
+use crate::runner::journey::Fixture;
 
 const PUBLIC: &str = "registry.example.test:5001";
 const PRIVATE: &str = "private.example.test:5002";
@@ -24,52 +19,52 @@ const PASSWORD: &str = "correct-horse";
 const EGRESS: &str = "network: {egress: true}\n";
 
 /// Two registries, and a host whose image cache is an empty file system of 128 MiB.
-struct World {
+pub struct World {
     public: Registry,
     private: Registry,
     images: Images,
-    outside: Outside,
+    host: HostedLab,
+}
+
+impl Fixture for World {
+    fn end(self) -> Result {
+        drop((self.public, self.private));
+        self.host.end()
+    }
+}
+
+pub fn two_registries_serve_a_host(workspace: &Workspace) -> Result<World> {
+    let host = HostedLab::new(workspace)?;
+    host.lab
+        .shell("mount --mkdir=0700 -t tmpfs -o size=128m,mode=0700 images $REGENT_STORE/.images")?;
+    host.lab.put("password", PASSWORD)?;
+    let options = || host.outside.registry(Side::Outside);
+    let names = vec!["registry.example.test".to_owned()];
+    let world = World {
+        public: Registry::start(Options {
+            port: 5001,
+            tls: true,
+            names,
+            ..options()?
+        })?,
+        private: Registry::start(Options {
+            port: 5002,
+            login: Some(("ci", PASSWORD)),
+            redirect: true,
+            ..options()?
+        })?,
+        images: Images::new(host.outside.directory())?,
+        host,
+    };
+    world.push(&world.public, "app:1", "first", 1)?;
+    world.push(&world.private, "secret:1", "secret", 0)?;
+    Ok(world)
 }
 
 impl World {
-    fn new(node: &NodeImage) -> Result<Self> {
-        let outside = Outside::new()?;
-        let cache = place::directories().1.join(".images");
-        let mut mount = outside.command(Side::Host, "mount");
-        mount.args(["--mkdir=0700", "-t", "tmpfs", "-o", "size=128m,mode=0700"]);
-        mount.args(["images", cache.as_str()]);
-        says(mount)?;
-        let public = Options {
-            tls: true,
-            names: vec!["registry.example.test".to_owned()],
-            ..options(&outside, 5001)?
-        };
-        let private = Options {
-            login: Some(("ci", PASSWORD)),
-            redirect: true,
-            ..options(&outside, 5002)?
-        };
-        let world = Self {
-            public: Registry::start(public)?,
-            private: Registry::start(private)?,
-            images: Images::new(node, outside.directory())?,
-            outside,
-        };
-        world.push(&world.public, "app:1", "first", 1)?;
-        world.push(&world.private, "secret:1", "secret", 0)?;
-        Ok(world)
-    }
-
     fn push(&self, to: &Registry, name: &str, version: &str, mebibytes: usize) -> Result<String> {
         let archive = self.images.write(name, version, mebibytes)?;
         to.push_archive(archive.as_std_path(), name)
-    }
-
-    /// Prepares a lab with one control-plane node and a password file. Starts nothing.
-    fn lab(&self, name: &str) -> Result<Program> {
-        let program = Program::with(&file(name, 0, ""))?.on(&self.outside);
-        std::fs::write(program.directory()?.join("password"), PASSWORD)?;
-        Ok(program)
     }
 
     /// The key `registries`, with or without the private registry's login.
@@ -92,52 +87,29 @@ impl World {
     }
 }
 
-/// The options of a plain registry in the outside.
-pub fn options(outside: &Outside, port: u16) -> Result<Options> {
-    let pid = std::fs::read_to_string(outside.directory().join("outside.pid"))?;
-    Ok(Options {
-        namespace: Some(format!("/proc/{}/ns/net", pid.trim()).into()),
-        address: ADDRESS.parse()?,
-        port,
-        ..Options::default()
-    })
+fn keys(workers: u8, more: &str) -> String {
+    format!("controlPlane: {{count: 1, endpoint: none}}\nworkers: {{count: {workers}}}\n{more}")
 }
 
-fn file(name: &str, workers: u8, keys: &str) -> String {
-    format!(
-        "apiVersion: regent/v1\nname: {name}\nhypervisor: {{driver: lxc}}\n\
-         controlPlane: {{count: 1, endpoint: none}}\nworkers: {{count: {workers}}}\n{keys}"
-    )
-}
-
-fn up(program: &Program, cluster: &str) -> Result<String> {
-    program.write(cluster)?;
-    program.says(&["up", "--json"])
+fn up(lab: &Lab, workers: u8, more: &str) -> Result {
+    lab.write(&keys(workers, more))?;
+    lab.run("up").map(drop)
 }
 
 /// Two labs share the cache. The second gets an image while its registry is off, and sealed exactly the pinned ones.
-pub fn images_are_pulled_once_and_pinned(node: &NodeImage) -> Seen {
-    let mut world = World::new(node)?;
-    let (first, second) = (world.lab("pulls-a")?, world.lab("pulls-b")?);
-    let seen = share_and_pin(&mut world, &first, &second);
-    first.down_after(second.down_after(seen))
-}
-
-fn share_and_pin(world: &mut World, first: &Program, second: &Program) -> Seen {
-    let [with_login, without_login] = [true, false].map(|it| world.registries(it));
-    let (with_login, without_login) = (with_login?, without_login?);
-    up(first, &file("pulls-a", 1, &format!("{EGRESS}{with_login}")))?;
-    let online = file("pulls-b", 0, &format!("{EGRESS}{without_login}"));
-    up(second, &online)?;
-    first.refuses(&["lock", "--images"], FAILED)?;
+pub fn images_are_pulled_once_and_pinned(world: &mut World) -> Result {
+    let first = &world.host.lab;
+    let second = &Lab::second(first.workspace())?.on(&world.host.outside);
+    up(first, 1, &format!("{EGRESS}{}", world.registries(true)?))?;
+    up(second, 0, &format!("{EGRESS}{}", world.registries(false)?))?;
+    first.refuses("lock --images", FAILED, &[])?;
 
     let pods = ["m1", "w1"].map(|node| Pod::pulling(first, node, APP));
     pods.into_iter().try_for_each(|pod| pod?.runs("first"))?;
-    let downloads = world.layer_downloads();
-    let told = format!("two nodes download a configuration and two layers once, not {downloads}");
-    expect(downloads == 3, told)?;
+    // Two nodes download a configuration and two layers once.
+    equal(world.layer_downloads(), 3)?;
     Pod::pulling(first, "w1", SECRET)?.runs("secret")?;
-    first.says(&["lock", "--images"])?;
+    first.run("lock --images")?;
 
     world.public.stop();
     world.private.stop();
@@ -153,52 +125,44 @@ fn share_and_pin(world: &mut World, first: &Program, second: &Program) -> Seen {
     let pods = [first, second].map(|lab| Pod::pulling(lab, "m1", APP));
     pods.into_iter().try_for_each(|pod| pod?.runs("second"))?;
     Pod::pulling(second, "m1", &other)?.runs("other")?;
-    let listed = first.says(&["store", "list", "--images"])?;
-    let has_all = [APP, SECRET, &other].iter().all(|it| listed.contains(it));
-    expect(has_all, format!("three images in {listed}"))?;
+    contains_all(first.run("store list --images")?, &[APP, SECRET, &other])?;
     world.public.stop();
 
     // The lock file alone turns the cache on. The new worker has no layer yet.
-    let lock = |lab: &Program| Result::Ok(lab.directory()?.join("regent.lock"));
-    std::fs::copy(lock(first)?, lock(second)?)?;
-    up(second, &file("pulls-b", 1, ""))?;
+    second.put("regent.lock", first.shell("cat regent.lock")?)?;
+    up(second, 1, "")?;
     Pod::pulling(second, "w1", APP)?.runs("first")?;
     Pod::pulling(second, "w1", SECRET)?.runs("secret")?;
     Pod::pulling(second, "w1", &other)?.fails_with(&["is not pinned", "regent lock --images"])?;
-    Ok("two labs shared the cache; sealed, one got exactly the pinned images".to_owned())
+    second.down()
 }
 
-/// Each failure explains itself in the pod's events, a mirror works through a slow proxy, and `up` switches the cache.
-pub fn image_cache_failures_and_switching(node: &NodeImage) -> Seen {
-    let world = World::new(node)?;
-    let program = world.lab("pulls-c")?;
-    let seen = failures(&world, &program)
-        .and_then(|()| slow_mirror(&world, &program))
-        .and_then(|()| switching(&program));
-    program.down_after(seen)
-}
-
-fn failures(world: &World, program: &Program) -> Result {
-    let password = program.directory()?.join("password");
-    std::fs::write(&password, "wrong-horse")?;
-    let cluster = file(
-        "pulls-c",
-        0,
-        &format!("{EGRESS}{}", world.registries(true)?),
-    );
-    up(program, &cluster)?;
-    let pull = |image: &str| Pod::pulling(program, "m1", image);
-    let events = pull(SECRET)?.fails_with(&["rejected the login of user", "`registries:`"])?;
-    expect(!events.contains("horse"), "no password in the events")?;
-    let said = program.refuses(&["load", "--from=registry", SECRET], FAILED)?;
-    expect(said.contains("login") && !said.contains("horse"), said)?;
-    std::fs::write(&password, PASSWORD)?;
-    up(program, &cluster)?;
+/// Each failure explains itself in the pod's events.
+pub fn failed_pulls_name_their_cause(world: &World) -> Result {
+    let lab = &world.host.lab;
+    let registries = format!("{EGRESS}{}", world.registries(true)?);
+    lab.put("password", "wrong-horse")?;
+    up(lab, 0, &registries)?;
+    let pull = |image: &str| Pod::pulling(lab, "m1", image);
+    lacks(
+        pull(SECRET)?.fails_with(&["rejected the login of user", "`registries:`"])?,
+        "horse",
+    )?;
+    lacks(
+        lab.refuses(
+            &format!("load --from=registry {SECRET}"),
+            FAILED,
+            &["login"],
+        )?,
+        "horse",
+    )?;
+    lab.put("password", PASSWORD)?;
+    lab.run("up")?;
     pull(SECRET)?.runs("secret")?;
 
     pull(&format!("{PUBLIC}/missing:1"))?.fails_with(&["not found"])?;
     pull(&format!("{ADDRESS}:5001/app:1"))?.fails_with(&["is not trusted", "set its `ca`"])?;
-    let local = world.outside.web(Side::Host, "127.0.0.1:5003", "")?;
+    let local = world.host.outside.web(Side::Host, "127.0.0.1:5003", "")?;
     for host in ["127.0.0.1", "localhost"] {
         pull(&format!("{host}:5003/app:1"))?.fails_with(&["local to the host"])?;
     }
@@ -209,8 +173,8 @@ fn failures(world: &World, program: &Program) -> Result {
 
     // The tag moves to an image that does not fit. The cached one must survive.
     pull(APP)?.runs("first")?;
-    let list = || program.says(&["store", "list", "--images"]);
-    patiently(|| expect(list()?.contains(APP), "the image is listed"))?;
+    let list = || lab.run("store list --images");
+    eventually(|| contains(list()?, APP))?;
     let before = list()?;
     world.push(&world.public, "app:1", "large", 66)?;
     pull(APP)?.fails_with(&["no space left", "regent store gc"])?;
@@ -228,13 +192,16 @@ fn failures(world: &World, program: &Program) -> Result {
 }
 
 /// Only the proxy can reach the mirror, and it takes longer for a layer than the cache waits before it streams.
-fn slow_mirror(world: &World, program: &Program) -> Result {
-    let mirror = Registry::start(options(&world.outside, 5004)?)?;
+pub fn a_mirror_works_through_a_slow_proxy(world: &World) -> Result {
+    let HostedLab { lab, outside } = &world.host;
+    let mirror = Registry::start(Options {
+        port: 5004,
+        ..outside.registry(Side::Outside)?
+    })?;
     world.push(&mirror, "hub/library/slow:1", "slow", 4)?;
-    let outside = &world.outside;
     let proxy = outside.within(Side::Outside, || TcpListener::bind((ADDRESS, 3128)))?;
     let mirrors = "registries: {docker.io: {mirrors: ['http://mirror.invalid/hub']}}\n";
-    program.write(&file("pulls-c", 0, &format!("{EGRESS}{mirrors}")))?;
+    lab.write(&keys(0, &format!("{EGRESS}{mirrors}")))?;
     let accepting = proxy.try_clone()?;
     outside.within(Side::Outside, || {
         // The thread inherits the outside's network.
@@ -245,13 +212,10 @@ fn slow_mirror(world: &World, program: &Program) -> Result {
         });
         Ok(())
     })?;
-    let mut up = program.command(&["up"])?;
-    up.env("HTTP_PROXY", "http://proxy.example.test:3128");
-    let pulled = says(up).and_then(|_| Pod::pulling(program, "m1", "slow:1")?.runs("slow"));
+    let up = lab.shell("HTTP_PROXY=http://proxy.example.test:3128 regent up");
+    let pulled = up.and_then(|_| Pod::pulling(lab, "m1", "slow:1")?.runs("slow"));
     rustix::net::shutdown(&proxy, rustix::net::Shutdown::Both)?;
-    pulled?;
-    let log = mirror.log();
-    expect(log.contains("regent-image-cache"), log)
+    pulled.and(contains(mirror.log(), "regent-image-cache"))
 }
 
 /// Passes proxy requests to the mirror, which accepts absolute URLs, and returns under 1 MiB a second.
@@ -267,26 +231,20 @@ fn relay_slowly(mut client: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-fn switching(program: &Program) -> Seen {
-    let node = || program.says(&["kubectl", "get", "node/m1", "-ojsonpath={.metadata.uid}"]);
-    let before = node()?;
-    let files = || program.says(&["ssh", "m1", "--", "find", "/etc/containerd"]);
-    program.write(&file("pulls-c", 0, ""))?;
-    let preview = program.says(&["up", "--dry-run"])?;
-    expect(preview.contains("imageCache: pull-through → off"), preview)?;
-    program.says(&["up"])?;
-    expect(!files()?.contains("hosts.toml"), "containerd has no mirror")?;
+pub fn the_cache_is_switched_off_and_on_in_place(world: &World) -> Result {
+    let lab = &world.host.lab;
+    let before = lab.get("node/m1", ".metadata.uid")?;
+    lab.write(&keys(0, ""))?;
+    contains(lab.run("up --dry-run")?, "imageCache: pull-through → off")?;
+    lab.run("up")?;
+    lacks(lab.ssh("m1", "find /etc/containerd")?, "hosts.toml")?;
 
-    let sealed = file("pulls-c", 0, "imageCache: enabled\n");
-    up(program, &sealed)?;
-    Pod::pulling(program, "m1", "slow:1")?.runs("slow")?;
-    let advice = [
+    up(lab, 0, "imageCache: enabled\n")?;
+    Pod::pulling(lab, "m1", "slow:1")?.runs("slow")?;
+    Pod::pulling(lab, "m1", "absent:1")?.fails_with(&[
         "the lab is sealed",
         "regent load docker.io/library/absent:1",
-    ];
-    Pod::pulling(program, "m1", "absent:1")?.fails_with(&advice)?;
-    let again = up(program, &sealed)?;
-    expect(again.contains(r#""up":"unchanged""#), again)?;
-    expect(node()? == before, "the node was not recreated")?;
-    Ok("every failure named its cause; the cache went off and on in place".to_owned())
+    ])?;
+    lab.is_unchanged()?;
+    equal(lab.get("node/m1", ".metadata.uid")?, before)
 }

@@ -1,19 +1,10 @@
 //! `regent init --from`, and the keys that it writes, on a real cluster.
 
-use std::fs;
-
-use regent::store::image::NodeImage;
-
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::mirror::Mirror;
-use crate::harness::program::Program;
-use crate::scenarios::expect;
+use crate::harness::prelude::*;
 
 const KIND: &str = r#"
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
-name: omicron
 networking: {kubeProxyMode: iptables}
 kubeadmConfigPatches:
 - |
@@ -38,31 +29,31 @@ kind: Policy
 rules: [{level: Metadata, resources: [{group: '', resources: [configmaps]}]}]
 ";
 
-/// The lab has the configuration's version, labels, kubelet setting, audit policy and kube-proxy mode.
-pub fn a_kind_configuration_becomes_a_lab(image: &NodeImage) -> Seen {
-    let mirror = Mirror::start(image, &["1.34.3"])?;
-    let program = Program::new()?.environment(mirror.environment());
-    let directory = program.directory()?;
-    fs::write(directory.join("kind.yaml"), KIND)?;
-    fs::write(directory.join("audit.yaml"), POLICY)?;
-    let said = program.says(&["init", "--force", "--from", "kind.yaml"])?;
-    expect(!said.contains("not carried over"), said)?;
+pub fn a_kind_configuration_becomes_a_lab(workspace: &Workspace) -> Result<Lab> {
+    let lab = Lab::new(workspace)?.with_mirror(&["1.34.3"])?;
+    lab.put("kind.yaml", KIND)?;
+    lab.put("audit.yaml", POLICY)?;
+    lacks(
+        lab.run("init --force --from kind.yaml")?,
+        "not carried over",
+    )?;
     // No test reaches outside, or changes the user's kubeconfig.
-    let sealed = fs::read_to_string(program.file()?)?.replace(": true\n", ": false\n");
-    let driver = "hypervisor: {driver: lxc}\n";
-    program.write(&format!("{sealed}{driver}{}", mirror.login()?))?;
-    program.down_after(has_the_settings(&program).map(|()| "1.34.3 with iptables".to_owned()))
+    let keys = lab
+        .shell("grep -v -e ^apiVersion: -e ^name: cluster.yaml")?
+        .replace(": true\n", ": false\n");
+    lab.up(&keys)
 }
 
-fn has_the_settings(program: &Program) -> Result {
-    program.says(&["up"])?;
-    program.is_as_planned()?;
-    let shown = "--output=jsonpath={range .items[*]}{.status.nodeInfo.kubeletVersion} \
-                 {.status.capacity.pods} {.metadata.labels.tier};{end}";
-    let nodes = program.says(&["kubectl", "get", "nodes", shown])?;
-    expect(nodes == "v1.34.3 77 ;v1.34.3 77 frontend;", nodes)?;
-    program.note("audited")?;
-    program.says(&["ssh", "m1", "grep -q audited /var/log/audit/audit.log"])?;
-    program.says(&["ssh", "w1", "nft list chain ip nat KUBE-SERVICES"])?;
-    Ok(())
+/// It has the version, labels, kubelet setting, audit policy and kube-proxy mode.
+pub fn the_lab_has_kinds_settings(lab: &Lab) -> Result {
+    lab.is_unchanged()?;
+    let fields = "range .items[*]}{.status.nodeInfo.kubeletVersion} {.status.capacity.pods} {.metadata.labels.tier};{end";
+    equal(
+        lab.get("nodes", fields)?,
+        "v1.34.3 77 ;v1.34.3 77 frontend;",
+    )?;
+    lab.store("audited")?;
+    lab.ssh("m1", "grep -q audited /var/log/audit/audit.log")?;
+    lab.ssh("w1", "nft list chain ip nat KUBE-SERVICES")
+        .map(drop)
 }

@@ -1,293 +1,148 @@
-//! Tests `regent verify --matrix`: small matrices that are interrupted and resumed, and the built-in matrices.
-
-use std::time::{Duration, Instant};
+//! `regent verify --matrix`: small matrices that are interrupted and resumed, and the built-in matrices.
 
 use camino::Utf8PathBuf;
-use regent::cli::show::duration;
-use regent::store::image::NodeImage;
-use regent::verify::{self, Cell, Grade, Matrix, Ruling};
-use rustix::process::{Pid, Signal, kill_process};
+use regent::verify::{Cell, Grade, Matrix, Ruling, Seen};
+use rustix::process::Signal;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::long_suite::commit;
-use crate::harness::process::{finish_within, said, wait};
-use crate::harness::program::{FAILED, Program};
-use crate::harness::reports;
+use crate::harness::prelude::*;
+use crate::harness::process::finish_within;
 use crate::harness::retry::Retries;
-use crate::harness::runner::in_full;
-use crate::scenarios::commands::Ended;
-use crate::scenarios::expect;
-use crate::scenarios::operations::file;
 
-/// A small matrix without timing requirements: the cluster must only recover by itself. Pausing m2 breaks the quorum,
-/// so the fault is sure to affect the command.
-const MATRIX: &str = "\
+/// The cell is graded without data loss and written as JUnit.
+pub fn a_matrix_runs_one_cell(lab: &Lab) -> Result {
+    lab.put(
+        "matrix.yaml",
+        "- {faults: [pause], targets: [w1], hold: 5s, expect: returns}\n",
+    )?;
+    let matrix = complete(lab, "verify --matrix matrix.yaml")?;
+    let is_sound =
+        matches!(&matrix.cells[..], [cell] if grade(cell).is_some_and(|it| it != Grade::Breaks));
+    expect(is_sound, matrix.text())?;
+    contains(
+        fs::read_to_string(newest(lab)?.join("junit.xml"))?,
+        r#"tests="1""#,
+    )
+}
+
+/// A matrix that is interrupted in its first run prints the command to resume, and that command works. The first cell's
+/// fault breaks the quorum during a command. The second cell is impossible on containers, and the third runs on a twin.
+/// An unknown node is refused up front.
+pub fn an_interrupted_matrix_resumes(lab: &Lab) -> Result {
+    const MATRIX: &str = "\
 - {faults: [pause], targets: [m2], hold: 5s, during: regent etcd defrag, expect: returns}
 - {faults: [disk-full], targets: [m1], expect: returns}
 - {faults: [component-kill kubelet], targets: [w1], hold: 5s, twin: {controlPlane.count: 1}, expect: returns}
 ";
-
-/// The name of the first cell of `MATRIX`.
-const DURING: &str = "pause (5s) of m2 during regent etcd defrag";
-
-/// The timeout for the first run to start. Checking a healthy cluster takes a second or two, and the load's pods must
-/// start. On a shared machine this can take minutes.
-const BEGUN: Duration = Duration::from_secs(240);
-
-/// The timeout for a matrix. The full one should take an hour, and the rest is for a busy machine.
-const WHOLE: Duration = Duration::from_secs(3 * 3600);
-
-/// A matrix of one cell is graded without data loss and written as JUnit. Timing is not judged.
-pub fn a_matrix_runs_one_cell(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let file = program.directory()?.join("matrix.yaml");
-    let cell = "- {faults: [pause], targets: [w1], hold: 5s, expect: returns}\n";
-    std::fs::write(&file, cell)?;
-    let matrix = filled(program, &["verify", "--matrix", file.as_str()])?;
-    let graded = |cell: &Cell| matches!(cell.seen, Some(verify::Seen::Grade { .. }));
-    let sound = matches!(&matrix.cells[..], [cell] if graded(cell) && !breaks(cell));
-    expect(sound, matrix.text())?;
-    let junit = std::fs::read_to_string(newest(program)?.join("junit.xml"))?;
-    expect(junit.contains(r#"tests="1""#), junit)?;
-    program.is_healthy()?;
-    Ok(matrix.headline())
-}
-
-/// A matrix that is interrupted in its first run prints the command to resume, and that command works. The first cell's
-/// fault hits during a command and must lose no data; the long suite also checks its expectation. The second cell is
-/// impossible on containers, and the third runs on a twin. An unknown node is refused up front.
-pub fn matrix_resume(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let directory = program.directory()?;
-    let file = directory.join("matrix.yaml");
-    let begin = ["verify", "--matrix", file.as_str()];
-    std::fs::write(&file, MATRIX.replace("m1", "w9"))?;
-    let refused = program.refuses(&begin, 2)?;
-    expect(refused.contains("no node `w9`"), refused)?;
-
-    std::fs::write(&file, MATRIX)?;
-    let log = directory.join("matrix.log");
-    let out = std::fs::File::create(&log)?;
-    let mut command = program.command(&begin)?;
-    let mut verify = Ended(command.stdout(out.try_clone()?).stderr(out).spawn()?);
+    lab.put("matrix.yaml", MATRIX.replace("m1", "w9"))?;
+    lab.refuses("verify --matrix matrix.yaml", USAGE, &["no node `w9`"])?;
+    lab.put("matrix.yaml", MATRIX)?;
+    let verify = Background::start(lab.command("verify --matrix matrix.yaml")?)?;
     // After the check, the load runs for another ten seconds before the fault, which leaves time for the signal.
-    let since = Instant::now();
-    while !std::fs::read_to_string(&log)?.contains("check done") {
-        expect(since.elapsed() < BEGUN, "the first run begins")?;
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    kill_process(Pid::from_child(&verify.0), Signal::INT)?;
-    let ended = wait(&mut verify.0)?;
-    let told = std::fs::read_to_string(&log)?;
-    expect(
-        ended.code() == Some(130),
-        format!("130, not {ended}: {told}"),
+    eventually_within(Duration::from_secs(240), || {
+        contains(verify.printed()?, "check done")
+    })?;
+    verify.signal(Signal::INT)?;
+    let interrupted = verify.finish()?;
+    let output = printed(&interrupted);
+    expect(interrupted.status.code() == Some(130), &output)?;
+    let directory = output
+        .split_once("verify --resume ")
+        .and_then(|(_, rest)| rest.split('`').next());
+    let directory = directory.ok_or_else(|| format!("expected how to resume in {output}"))?;
+
+    let matrix = complete(lab, &format!("verify --resume {directory}"))?;
+    expect(matrix.is_fine(), matrix.text())?;
+    let cells = [
+        r#"tests="3""#,
+        r#"skipped="1""#,
+        "pause (5s) of m2 during regent etcd defrag",
+    ];
+    contains_all(
+        fs::read_to_string(lab.directory().join(directory).join("junit.xml"))?,
+        &cells,
     )?;
-    let resume = told.split_once("verify --resume ");
-    let begun = resume.and_then(|(_, rest)| rest.split('`').next());
-    let begun = begun.ok_or_else(|| format!("how it goes on: {told}"))?;
-
-    let matrix = filled(program, &["verify", "--resume", begun])?;
-    let well = match in_full() {
-        true => matrix.is_fine(),
-        false => !matrix
-            .cells
-            .iter()
-            .any(|cell| cell.is_open() || breaks(cell)),
-    };
-    expect(well, matrix.text())?;
-    let junit = std::fs::read_to_string(directory.join(begun).join("junit.xml"))?;
-    let told = [r#"tests="3""#, r#"skipped="1""#, DURING];
-    let whole = told.iter().all(|told| junit.contains(told));
-    expect(whole, format!("{told:?} in {junit}"))?;
-    program.has_no_twin()?;
-    program.is_healthy()?;
-    Ok("one cell done, one impossible, one in a twin".to_owned())
+    lab.has_no_twin()
 }
-
-/// A matrix whose first cell leaves damage that does not repair itself. Its command is repeated until the fault hits.
-/// That run proves nothing, because the in-cluster client is deleted with its Node.
-const SCARRING: &str = "\
-- {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1 --ignore-not-found, expect: needs-help}
-- {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
-";
 
 /// When a cell leaves the cluster unhealthy, `--restore` restores a snapshot before the next cell. An unknown snapshot
 /// is refused up front.
-pub fn matrix_resume_from_snapshot(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let file = program.directory()?.join("matrix.yaml");
-    std::fs::write(&file, SCARRING)?;
-    let args = ["verify", "--matrix", file.as_str(), "--restore", "whole"];
-    let refused = program.refuses(&args, FAILED)?;
-    expect(refused.contains("`whole`"), refused)?;
-
-    program.says(&["snapshot", "save", "whole"])?;
-    program.note("since")?;
-    fill(program, &args)?;
-    let matrix = Matrix::begun(&newest(program)?)?;
-    let next = matrix.cells.last().filter(|cell| cell.is_fine());
-    let next = next.ok_or_else(|| matrix.text())?;
-    let stored = program.says(&["kubectl", "get", "configmaps", "--output=name"])?;
-    expect(!stored.contains("since"), format!("put back: {stored}"))?;
-    program.says(&["snapshot", "rm", "whole"])?;
-    program.is_as_planned()?;
-    Ok(format!(
-        "put back, and then {}: {}",
-        next.words(),
-        next.word()
-    ))
+pub fn a_matrix_goes_on_from_a_snapshot(lab: &Lab) -> Result {
+    /// A matrix whose first cell leaves damage that does not repair itself. Its command is repeated until the fault hits.
+    /// That run proves nothing, because the in-cluster client is deleted with its Node.
+    const SCARRING: &str = "\
+- {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1 --ignore-not-found, expect: needs-help}
+- {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
+";
+    const VERIFY: &str = "verify --matrix matrix.yaml --restore whole";
+    lab.put("matrix.yaml", SCARRING)?;
+    lab.refuses(VERIFY, FAILED, &["`whole`"])?;
+    lab.run("snapshot save whole")?;
+    lab.store("since")?;
+    let matrix = run_open_cells(lab, VERIFY)?;
+    expect(
+        matrix.cells.last().is_some_and(Cell::is_fine),
+        matrix.text(),
+    )?;
+    lacks(lab.run("kubectl get configmaps")?, "since")?;
+    lab.run("snapshot rm whole").map(drop)
 }
 
-/// Runs the full built-in matrix on the default cluster. Writes one report for it and one for its short part.
-pub fn the_whole_matrix(_: &NodeImage) -> Seen {
-    let program = Program::with(&file(""))?;
-    let write = |all: &Matrix| {
-        write_page(all)?;
-        let mut short = all.clone();
-        short.cells.retain(|cell| cell.short);
-        write_short(&short)
-    };
-    program.down_after(matrix(&program, &["verify", "--matrix", "all"], write))
+pub fn the_short_matrix_is_as_expected(lab: &Lab) -> Result {
+    is_as_expected(lab, "verify --matrix")
 }
 
-/// Runs the short built-in matrix and writes a report.
-pub fn the_short_matrix(_: &NodeImage) -> Seen {
-    let program = Program::with(&file(""))?;
-    program.down_after(matrix(&program, &["verify", "--matrix"], write_short))
+pub fn the_whole_matrix_is_as_expected(lab: &Lab) -> Result {
+    is_as_expected(lab, "verify --matrix all")
 }
 
-/// Runs the matrix of twins for a cluster that is not running. Writes a report and leaves no lab.
-pub fn the_matrix_of_twins(_: &NodeImage) -> Seen {
-    let program = Program::with(&file(""))?;
-    let seen = as_expected(&program, &["verify", "--matrix", "twins"], write_twins)?;
-    program.has_no_twin()?;
-    Ok(seen)
+/// The cluster itself does not run.
+pub fn the_matrix_of_twins_is_as_expected(lab: &Lab) -> Result {
+    is_as_expected(lab, "verify --matrix twins")?;
+    lab.has_no_twin()
 }
 
-fn matrix(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Result) -> Seen {
-    program.says(&["up"])?;
-    as_expected(program, args, write)
+fn is_as_expected(lab: &Lab, line: &str) -> Result {
+    let matrix = complete(lab, line)?;
+    println!("{}\n{}", matrix.headline(), matrix.markdown());
+    expect(matrix.is_fine(), matrix.text())
 }
 
-fn as_expected(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Result) -> Seen {
-    let matrix = filled(program, args)?;
-    write(&matrix)?;
-    let (headline, took) = (matrix.headline(), took(&matrix));
-    let told = format!("{headline}\n{}", matrix.text());
-    expect(matrix.is_fine(), told)?;
-    Ok(format!("{headline}, in {took}"))
-}
-
-/// Runs the open cells of a matrix. Void cells stay open and are retried; `--resume` never repeats a graded cell.
-fn filled(program: &Program, args: &[&str]) -> Result<Matrix> {
-    fill(program, args)?;
-    let directory = newest(program)?;
-    let mut retries = Retries::default();
-    loop {
-        let matrix = Matrix::begun(&directory)?;
-        let void = matrix.cells.iter().any(Cell::is_open);
-        if !(void && retries.again(Ruling::Void, matrix.text())) {
-            return Ok(matrix);
-        }
-        fill(program, &["verify", "--resume", directory.as_str()])?;
+fn grade(cell: &Cell) -> Option<Grade> {
+    match cell.seen {
+        Some(Seen::Grade { grade, .. }) => Some(grade),
+        _ => None,
     }
 }
 
-/// Returns true if the cell's run violated a data guarantee.
-fn breaks(cell: &Cell) -> bool {
-    matches!(
-        cell.seen,
-        Some(verify::Seen::Grade {
-            grade: Grade::Breaks,
-            ..
-        })
-    )
+/// Runs a matrix. Void cells stay open and are retried; `--resume` never repeats a graded cell.
+fn complete(lab: &Lab, line: &str) -> Result<Matrix> {
+    let (mut matrix, mut retries) = (run_open_cells(lab, line)?, Retries::default());
+    while matrix.cells.iter().any(Cell::is_open) && retries.again(Ruling::Void, matrix.text()) {
+        matrix = run_open_cells(lab, &format!("verify --resume {}", newest(lab)?))?;
+    }
+    Ok(matrix)
 }
 
-/// Runs the open cells of a matrix. The results are in the matrix's directory.
-fn fill(program: &Program, args: &[&str]) -> Result {
-    let ended = finish_within(program.command(args)?, WHOLE)?;
-    expect(matches!(ended.status.code(), Some(0 | 1)), said(&ended))
+fn run_open_cells(lab: &Lab, line: &str) -> Result<Matrix> {
+    // The whole matrix takes an hour.
+    let output = finish_within(lab.command(line)?, Duration::from_secs(3 * 3600))?;
+    expect(
+        matches!(output.status.code(), Some(0 | 1)),
+        printed(&output),
+    )?;
+    Ok(Matrix::begun(&newest(lab)?)?)
 }
 
 /// Returns the directory of the most recent matrix. Directory names start with a timestamp.
-fn newest(program: &Program) -> Result<Utf8PathBuf> {
-    let mut all = Vec::new();
-    for run in program.directory()?.join("evidence").read_dir_utf8()? {
-        all.push(run?.into_path());
-    }
-    all.retain(|run| run.as_str().ends_with("-omicron-matrix"));
-    Ok(all.into_iter().max().ok_or("no matrix was begun")?)
-}
-
-/// Returns the total duration of the matrix's runs.
-fn took(matrix: &Matrix) -> String {
-    let figures = matrix.cells.iter().filter_map(|cell| cell.figures);
-    let seconds: f64 = figures.map(|figures| figures.took_s).sum();
-    duration(Duration::from_secs_f64(seconds))
-}
-
-/// Describes this machine's processors, on which the measured times depend.
-fn machine() -> String {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let known = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let mut lines = known.lines().filter_map(|line| line.split_once(": "));
-    let model = lines.find(|(what, _)| what.starts_with("model name"));
-    let model = model.map_or("of an unknown model", |(_, model)| model);
-    format!("{processors} processors ({model})")
-}
-
-fn write_page(matrix: &Matrix) -> Result {
-    let (day, commit, machine) = (jiff::Zoned::now().date(), commit(), machine());
-    let (headline, all) = (matrix.headline(), took(matrix));
-    let table = matrix.markdown();
-    let page = format!(
-        "\
-# What happens to whom
-
-Made by `just soak the_whole_matrix` on {day}, of commit {commit}: `regent verify --matrix all` on the cluster of `regent init`, nodes as containers,
-{machine}. {headline}; the runs took {all}.
-
-*Survives*: every budget of the cluster's file was held. A time is the longest figure that was over its budget. *Returns*: all was well once the fault
-was over. The longest outage is that of any kind of request from outside; a watch may have been silent for longer. Half of the requests (P50) and 95 of 100 (P95) waited at most so long for an
-answer while the fault lasted, which is 30 s where no other time stands in brackets, but 10 s for
-`restart`, and for a lost worker until its pods are Ready elsewhere. The expectations are in `docs/matrix.yaml`.
-
-{table}"
-    );
-    reports::write("matrix.md", &page)
-}
-
-fn write_twins(matrix: &Matrix) -> Result {
-    let (day, commit, machine) = (jiff::Zoned::now().date(), commit(), machine());
-    let (headline, all, table) = (matrix.headline(), took(matrix), matrix.markdown());
-    let page = format!(
-        "\
-# What happens to twins
-
-Made by `just soak the_matrix_of_twins` on {day}, of commit {commit}: `regent verify --matrix twins` with the default cluster's file, nodes as containers,
-{machine}. {headline}; the runs took {all}, without making the twins.
-
-The columns are those of [the other matrix](matrix.md). The file names no budgets, so a twin has those of its tuning.
-What is expected of each is in `docs/matrix-twins.yaml`.
-
-{table}"
-    );
-    reports::write("matrix-twins.md", &page)
-}
-
-fn write_short(matrix: &Matrix) -> Result {
-    let (day, machine) = (jiff::Zoned::now().date(), machine());
-    let (count, took, table) = (matrix.cells.len(), took(matrix), matrix.markdown());
-    let page = format!(
-        "\
-# The short matrix
-
-`regent verify --matrix` on {day}, {machine}: {count} faults in {took}. The columns are those of [the whole matrix](matrix.md).
-
-{table}"
-    );
-    reports::write("matrix-short.md", &page)
+fn newest(lab: &Lab) -> Result<Utf8PathBuf> {
+    let runs = lab
+        .directory()
+        .join("evidence")
+        .read_dir_utf8()?
+        .flatten()
+        .map(|run| run.into_path());
+    Ok(runs
+        .filter(|run| run.as_str().ends_with("-matrix"))
+        .max()
+        .ok_or("no matrix was begun")?)
 }

@@ -1,70 +1,37 @@
-//! Damages nodes of the shared cluster by hand, and checks that one `up` repairs them without data loss.
+//! Damages nodes of the default cluster by hand, and checks that one `up` repairs them without data loss.
 
-use std::time::Instant;
+use crate::harness::prelude::*;
 
-use regent::name::NodeName;
-use regent::reconcile::Outcome;
+/// Makes a node's API server certificate expire in ten days.
+pub const SOON: &str = "
+    cd /etc/kubernetes/pki
+    openssl x509 -in apiserver.crt -CA ca.crt -CAkey ca.key -days 10 -out /run/soon.crt 2>/dev/null
+    cat /run/soon.crt >apiserver.crt";
 
-use crate::harness::cluster::{Cluster, RECOVERED, Seen};
-use crate::harness::runner::in_full;
-use crate::scenarios::expect;
-
-/// A node loses all of regent's marker files, then its power. `up` must judge it by its etcd and kubeadm state, and
-/// keep its CA and data.
-pub async fn case_mark(cluster: &Cluster) -> Seen {
-    let m1: NodeName = "m1".parse()?;
-    cluster.note("mark").await?;
-    let who = "sha256sum /etc/kubernetes/pki/ca.crt; stat --format %i /var/lib/etcd/member";
-    let before = run(cluster, &m1, who).await?;
-    run(cluster, &m1, "rm -rf /var/lib/regent/*; sync").await?;
-    cluster.cut(&m1).await?;
-    let took = mended(cluster, "mark").await?;
-    let after = run(cluster, &m1, who).await?;
-    expect(before == after, format!("m1 is {before}, not {after}"))?;
-    Ok(format!("m1 kept its CA and its data; {took}"))
-}
-
-/// One `up` rejoins a node in each case: a worker reset and deleted, a Node object deleted, and a control-plane node
-/// reset and deleted. The long suite also removes an etcd member.
-pub async fn case_readd(cluster: &Cluster) -> Seen {
-    const RESET: &str = "kubeadm reset --force";
-    const MEMBER: &str = "
-        cd /etc/kubernetes/pki/etcd
-        ctl=\"etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key\"
-        id=$($ctl member list | grep ' m2,' | cut -d, -f1)
-        $ctl member remove \"$id\"";
-    let mut seen = Vec::new();
-    for (what, node, on, script) in [
-        ("a worker reset and deleted", "w1", Some("w1"), RESET),
-        ("a Node deleted", "w2", None, ""),
-        (
-            "a control-plane node reset and deleted",
-            "m3",
-            Some("m3"),
-            RESET,
-        ),
-        ("a member removed", "m2", Some("m1"), MEMBER),
-    ] {
-        if script == MEMBER && !in_full() {
-            continue;
-        }
-        cluster.note(node).await?;
-        if let Some(on) = on {
-            run(cluster, &on.parse()?, script).await?;
-        }
-        if script != MEMBER {
-            cluster.regent(&["kubectl", "delete", "node", node], 0)?;
-        }
-        let took = mended(cluster, node)
-            .await
-            .map_err(|error| format!("{what}: {error}"))?;
-        seen.push(format!("{what}: {took}"));
+/// Defines `end CERTIFICATE AUTHORITY`, which re-signs a certificate with a validity period in the past.
+pub const END: &str = "
+    end() {
+        openssl x509 -in \"$1\" -CA \"$2.crt\" -CAkey \"$2.key\" \
+            -not_before 20250101000000Z -not_after 20250102000000Z -out /run/ended.crt 2>/dev/null
+        cat /run/ended.crt >\"$1\"
     }
-    Ok(seen.join("; "))
+    cd /etc/kubernetes/pki";
+
+/// Stores a ConfigMap, does the damage, and runs one `up`. The cluster must then be healthy and have the ConfigMap.
+#[track_caller]
+fn is_repaired(lab: &Lab, name: &str, damage: impl FnOnce() -> Result) -> Result {
+    lab.store(name)?;
+    damage()?;
+    lab.up_changes_it()?;
+    // `status` gives etcd 0.7 s, then 2 s, and a busy machine sometimes needs longer.
+    eventually_within(Duration::from_secs(30), || {
+        lacks(&lab.json("status")?["checks"], r#""missing":""#)
+    })?;
+    lab.has_stored(name)
 }
 
-/// Damages essential files and services on every node, and deletes kube-proxy's DaemonSet. One `up` repairs it all.
-pub async fn damage_on_every_node_is_repaired(cluster: &Cluster) -> Seen {
+/// Damages essential files and services on every node, and deletes kube-proxy's DaemonSet.
+pub fn damage_on_every_node_is_repaired(lab: &Lab) -> Result {
     const DAMAGE: [(&str, &str); 6] = [
         ("lb1", "echo nonsense >/etc/haproxy/haproxy.cfg"),
         (
@@ -87,118 +54,137 @@ pub async fn damage_on_every_node_is_repaired(cluster: &Cluster) -> Seen {
             "rm /var/lib/kubelet/config.yaml; systemctl restart kubelet",
         ),
     ];
-    cluster.note("damage").await?;
-    let proxy = [
-        "delete",
-        "daemonset",
-        "kube-proxy",
-        "--namespace",
-        "kube-system",
-    ];
-    cluster.regent(&[&["kubectl"], &proxy[..]].concat(), 0)?;
-    for (node, script) in DAMAGE {
-        run(cluster, &node.parse()?, script).await?;
-    }
-    let took = mended(cluster, "damage").await?;
-    cluster.is_as_planned().await?;
-    Ok(took)
+    is_repaired(lab, "damage", || {
+        lab.run("kubectl delete daemonset kube-proxy --namespace kube-system")?;
+        DAMAGE
+            .into_iter()
+            .try_for_each(|(node, script)| lab.ssh(node, script).map(drop))
+    })
 }
 
-/// One `up` restores CoreDNS after it is scaled to zero and its Service and ConfigMap are deleted. A user's edits to
-/// kubeadm's other objects are kept.
-pub async fn deleted_dns_comes_back(cluster: &Cluster) -> Seen {
-    let kubectl = |words: &[&str]| {
-        let kube_system = ["kubectl", "--namespace", "kube-system"];
-        cluster.regent(&[&kube_system, words].concat(), 0)
+/// A node loses all of regent's marker files, then its power. `up` must judge it by its etcd and kubeadm state.
+pub fn lost_markers_keep_the_ca_and_the_data(lab: &Lab) -> Result {
+    let identity = || {
+        lab.ssh(
+            "m1",
+            "sha256sum /etc/kubernetes/pki/ca.crt; stat --format %i /var/lib/etcd/member",
+        )
     };
-    cluster.note("dns").await?;
-    kubectl(&["annotate", "configmap", "kube-proxy", "edited=yes"])?;
-    kubectl(&["scale", "deployment", "coredns", "--replicas=0"])?;
-    kubectl(&["delete", "service/kube-dns", "configmap/coredns"])?;
-    let took = mended(cluster, "dns").await?;
-    let edited = "jsonpath={.metadata.annotations.edited}";
-    let edited = kubectl(&["get", "configmap", "kube-proxy", "--output", edited])?;
-    expect(edited == "yes", format!("kube-proxy's stays: {edited:?}"))?;
-    Ok(took)
+    let before = identity()?;
+    is_repaired(lab, "markers", || {
+        lab.ssh("m1", "rm -rf /var/lib/regent/*; sync")?;
+        lab.run("node cut m1").map(drop)
+    })?;
+    equal(identity()?, before)
 }
 
-/// Makes a node's API server certificate expire in ten days.
-pub const SOON: &str = "
-    cd /etc/kubernetes/pki
-    openssl x509 -in apiserver.crt -CA ca.crt -CAkey ca.key -days 10 -out /run/soon.crt 2>/dev/null
-    cat /run/soon.crt >apiserver.crt";
+/// A worker and a control-plane node are reset and deleted, and another worker only loses its Node.
+pub fn reset_and_deleted_nodes_rejoin(lab: &Lab) -> Result {
+    is_repaired(lab, "reset", || {
+        lab.ssh("w1", "kubeadm reset --force")?;
+        lab.ssh("m3", "kubeadm reset --force")?;
+        lab.run("kubectl delete node w1 w2 m3").map(drop)
+    })
+}
 
-/// Defines `end CERTIFICATE AUTHORITY`, which re-signs a certificate with a validity period in the past.
-pub const END: &str = "
-    end() {
-        openssl x509 -in \"$1\" -CA \"$2.crt\" -CAkey \"$2.key\" \
-            -not_before 20250101000000Z -not_after 20250102000000Z -out /run/ended.crt 2>/dev/null
-        cat /run/ended.crt >\"$1\"
-    }
-    cd /etc/kubernetes/pki";
+pub fn a_removed_member_rejoins(lab: &Lab) -> Result {
+    const MEMBER: &str = "
+        cd /etc/kubernetes/pki/etcd
+        ctl=\"etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key\"
+        id=$($ctl member list | grep ' m2,' | cut -d, -f1)
+        $ctl member remove \"$id\"";
+    is_repaired(lab, "member", || lab.ssh("m1", MEMBER).map(drop))
+}
 
-/// `up` renews expired certificates on a control-plane node and on a worker.
-pub async fn expired_certificates_are_renewed(cluster: &Cluster) -> Seen {
+/// CoreDNS is scaled to zero, and loses its Service and ConfigMap. A user's edits to kubeadm's other objects are kept.
+pub fn deleted_dns_comes_back(lab: &Lab) -> Result {
+    is_repaired(lab, "dns", || {
+        lab.run("kubectl -n kube-system annotate configmap kube-proxy edited=yes")?;
+        lab.run("kubectl -n kube-system scale deployment coredns --replicas=0")?;
+        lab.run("kubectl -n kube-system delete service/kube-dns configmap/coredns")
+            .map(drop)
+    })?;
+    equal(
+        lab.get(
+            "-n kube-system configmap kube-proxy",
+            ".metadata.annotations.edited",
+        )?,
+        "yes",
+    )
+}
+
+/// Certificates have expired on a control-plane node and on a worker, and expire soon on the others.
+pub fn expired_certificates_are_renewed(lab: &Lab) -> Result {
     const PEM: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
-    let (m2, w1): (NodeName, NodeName) = ("m2".parse()?, "w1".parse()?);
-    cluster.note("ended").await?;
-    let own = "end apiserver.crt ca\nend front-proxy-client.crt front-proxy-ca";
-    run(cluster, &m2, &format!("{END}\n{own}")).await?;
-    // A worker has no CA key, so sign its certificate on m2.
-    let certificate = run(cluster, &w1, &format!("openssl x509 -in {PEM}")).await?;
-    let made =
-        format!("{END}\necho '{certificate}' >/run/w1.crt\nend /run/w1.crt ca\ncat /run/w1.crt");
-    let ended = run(cluster, &m2, &made).await?;
-    let put = format!(
-        "key=$(openssl pkey -in {PEM})\necho '{ended}' >{PEM}\necho \"$key\" >>{PEM}\nsystemctl restart kubelet"
-    );
-    run(cluster, &w1, &put).await?;
-    // The other control-plane nodes' certificates expire soon.
-    let others: [NodeName; 2] = ["m1".parse()?, "m3".parse()?];
-    for node in &others {
-        run(cluster, node, SOON).await?;
-    }
-    let took = mended(cluster, "ended").await?;
-    let days = 100 * 24 * 3600;
-    let good =
-        format!("openssl x509 -noout -checkend {days} -in /etc/kubernetes/pki/apiserver.crt");
-    for node in &others {
-        run(cluster, node, &good).await?;
-    }
-    Ok(took)
+    is_repaired(lab, "expired", || {
+        lab.ssh(
+            "m2",
+            &format!("{END}\nend apiserver.crt ca\nend front-proxy-client.crt front-proxy-ca"),
+        )?;
+        // A worker has no CA key, so sign its certificate on m2.
+        let certificate = lab.ssh("w1", &format!("openssl x509 -in {PEM}"))?;
+        let expire = format!(
+            "{END}\necho '{certificate}' >/run/w1.crt\nend /run/w1.crt ca\ncat /run/w1.crt"
+        );
+        let expired = lab.ssh("m2", &expire)?;
+        let install = format!(
+            "key=$(openssl pkey -in {PEM})\necho '{expired}' >{PEM}\necho \"$key\" >>{PEM}"
+        );
+        lab.ssh("w1", &format!("{install}\nsystemctl restart kubelet"))?;
+        lab.ssh("m1", SOON)
+            .and_then(|_| lab.ssh("m3", SOON))
+            .map(drop)
+    })?;
+    let lasts_100_days =
+        "openssl x509 -noout -checkend 8640000 -in /etc/kubernetes/pki/apiserver.crt";
+    ["m1", "m3"]
+        .into_iter()
+        .try_for_each(|node| lab.ssh(node, lasts_100_days).map(drop))
 }
 
-/// A control-plane node that is off loses its disk: its member is removed, and it joins as a new one.
-pub async fn case_lost_disk(cluster: &Cluster) -> Seen {
-    let m2: NodeName = "m2".parse()?;
-    cluster.note("disk").await?;
-    cluster.cut(&m2).await?;
-    std::fs::remove_dir_all(cluster.site.lab.paths().node(&m2))?;
-    mended(cluster, "disk").await
+/// The old member is removed, and the node joins as a new one.
+pub fn a_master_without_its_disk_rejoins(lab: &Lab) -> Result {
+    is_repaired(lab, "disk", || lab.lose_disks(&["m2"]))
 }
 
-/// Every node loses power. `up` must not succeed until the cluster is really up, so no check may trust status from
-/// before the cut.
-pub async fn case_stale(cluster: &Cluster) -> Seen {
-    cluster.note("stale").await?;
-    for node in &cluster.site.plan.nodes {
-        cluster.cut(&node.name).await?;
-    }
-    mended(cluster, "stale").await
+/// Every node loses power. `up` must not succeed until the cluster is really up.
+pub fn status_from_before_a_power_cut_is_not_trusted(lab: &Lab) -> Result {
+    let cut = |node| lab.run(&format!("node cut {node}")).map(drop);
+    is_repaired(lab, "stale", || {
+        ["lb1", "m1", "m2", "m3", "w1", "w2"]
+            .into_iter()
+            .try_for_each(cut)
+    })
 }
 
-/// Runs one `up`, which must change something. The cluster must then pass a separate `status` check and still have the
-/// marker `word`.
-async fn mended(cluster: &Cluster, word: &str) -> Seen {
-    let begun = Instant::now();
-    let changed = cluster.up().await? == Outcome::Changed;
-    expect(changed, "`up` has something to mend")?;
-    let took = begun.elapsed();
-    cluster.until_whole().await?;
-    cluster.until_noted(word, RECOVERED).await?;
-    Ok(format!("up in {took:.1?}"))
+/// A killed control-plane node restarts from its disk, and rejoins the load balancer and etcd's quorum without an `up`.
+pub fn a_killed_node_comes_back(lab: &Lab) -> Result {
+    lab.run("node kill m2")?;
+    // The node lease is renewed every 10 s. With fast tuning, the node becomes NotReady after 20 s without a renewal.
+    eventually(|| equal(lab.status_of("m2", "ready")?, false))?;
+    lab.run("node start m2")?;
+    lab.is_healthy()?;
+    // A pod can start 10 s late if its cgroups are removed while kubelet creates them.
+    let removed = "journalctl -b -u kubelet -o cat | grep 'devices/kubepods.*no such file' || true";
+    equal(lab.ssh("m2", removed)?, "")
 }
 
-async fn run(cluster: &Cluster, name: &NodeName, script: &str) -> Seen {
-    Ok(cluster.node(name.as_str())?.script(script).run().await?)
+/// Writes fail, `status` names the alarm, and `etcd defrag` clears it.
+pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
+    /// Raises the NOSPACE alarm, as etcd does when its quota is exhausted. etcd then rejects all writes.
+    const RAISE: &str = r#"
+cd /etc/kubernetes/pki/etcd
+ask() { curl -sS --fail --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key "https://127.0.0.1:2379/v3/maintenance/$1" -d "$2"; }
+member=$(ask status '{}' | sed 's/.*"member_id":"\([0-9]*\)".*/\1/')
+ask alarm '{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "'"$member"'"}'
+"#;
+    lab.ssh("m1", RAISE)?;
+    lab.refuses(
+        "kubectl create configmap full --request-timeout=5s",
+        1,
+        &["database space exceeded"],
+    )?;
+    contains_all(lab.run("status")?, &["NOSPACE", " etcd defrag`"])?;
+    contains(lab.run("etcd defrag")?, "1 alarm cleared")?;
+    lab.store("full")
 }

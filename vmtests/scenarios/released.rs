@@ -1,134 +1,148 @@
-//! Checks that the current regent works with a lab, a snapshot and a backup from the released version.
+//! The current regent works with the labs, snapshots, backups and servers of each released commit.
 
 #[path = "../../tests/compat/json_keys.rs"]
 mod json_keys;
 
-use std::fs;
 use std::process::Command;
-use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::image::NodeImage;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::{finish_within, said, says};
-use crate::harness::program::{FAILED, Program};
-use crate::scenarios::backup::age_key;
-use crate::scenarios::expect;
-use crate::scenarios::operations::file;
+use crate::harness::prelude::*;
+use crate::harness::process::finish_within;
+use crate::harness::rack::systems::DEBIAN;
+use crate::harness::servers::{ENDPOINT, FIRST, Servers};
+use crate::scenarios::backup::FROM_BACKUP;
 
-/// The released commit.
-const RELEASE: &str = "20facab";
-
-/// The environment variable that names a binary of that commit. Without it, the scenario builds one.
-const VARIABLE: &str = "REGENT_RELEASED";
-
-/// The build timeout. A clean build takes five minutes on two idle cores.
-const BUILD: Duration = Duration::from_secs(1800);
-
-const CLUSTER: &str = "\
-controlPlane: { count: 1 }
-workers: { count: 1 }
-encryption: { secrets: secretbox }
-";
+/// Release 0.1.0, and the commit from which every `main` is released.
+const RELEASES: [&str; 2] = ["20facab", "97d9e291"];
 
 const NODES: [&str; 3] = ["lb1", "m1", "w1"];
 
 /// A file that disappears with a node's disk.
 const MARK: &str = "/root/made-by-the-release";
 
-const BACKUP: [&str; 5] = ["up", "--from", "released.age", "--identity", "key.txt"];
-
-/// The released binary makes a lab, a snapshot and a backup. The current one runs the lab and restores the snapshot without recreating a node,
-/// then restores the backup. Its `--json` results keep the released keys.
-pub fn a_released_lab_keeps_working(_: &NodeImage) -> Seen {
-    let released = released_binary()?;
-    let program = Program::new()?;
-    let (_, recipient) = age_key(program.directory()?, "key.txt")?;
-    program.write(&format!(
-        "{}backup: {{ recipient: {recipient} }}\n",
-        file(CLUSTER)
-    ))?;
-    let seen = take_over(&program, &released);
-    // The snapshot is left only after a failure.
-    program.regent(&["snapshot", "rm", "released"])?;
-    program.down_after(seen)
+/// Returns the binary of a released commit. It is built from this repository's history, once.
+fn binary(release: &str) -> Result<Utf8PathBuf> {
+    const BUILD: &str = r#"
+        source=$(mktemp -d -p "$(dirname "$2")")
+        trap 'rm -rf "$source"' EXIT
+        git archive "$1" | tar -x -C "$source"
+        cd "$source"
+        CARGO_PROFILE_DEV_DEBUG=false "$3" build --locked --bin regent --target-dir target
+        mv target/debug/regent "$2""#;
+    let path = Utf8Path::new(crate::harness::third_party::CACHE).join(format!("regent-{release}"));
+    if !path.exists() {
+        let mut build = Command::new("sh");
+        build
+            .args(["-euc", BUILD, "sh", release, path.as_str(), env!("CARGO")])
+            .current_dir(env!("CARGO_MANIFEST_DIR"));
+        let output = finish_within(build, Duration::from_secs(3600))?;
+        expect(output.status.success(), printed(&output))?;
+    }
+    Ok(path)
 }
 
-fn take_over(program: &Program, binary: &Utf8Path) -> Seen {
-    let released = |args: &[&str]| says(with_binary(&program.command(args)?, binary));
-    released(&["up"])?;
-    released(&["kubectl", "create", "configmap", "released"])?;
-    for node in NODES {
-        released(&["ssh", node, "touch", MARK])?;
-    }
-    released(&["snapshot", "save", "released"])?;
-    released(&["ssh", "m1", "hostname", "M1"])?;
-    released(&["backup", "--out", "released.age"])?;
-    let uids = node_uids(program)?;
+/// Runs a released regent. Its first `up` may build a node image of its own.
+fn run_released(user: &impl Regent, release: &str, line: &str) -> Result {
+    let output = finish_within(
+        user.command_of(binary(release)?.as_str(), line)?,
+        Duration::from_secs(3600),
+    )?;
+    expect(output.status.success(), printed(&output))
+}
+
+pub fn a_lab_of_release_0_1_keeps_working(lab: &Lab) -> Result {
+    take_over_a_lab(lab, RELEASES[0])
+}
+
+pub fn a_lab_of_97d9e291_keeps_working(lab: &Lab) -> Result {
+    take_over_a_lab(lab, RELEASES[1])
+}
+
+/// The released binary makes a lab, a snapshot and a backup. The current one runs the lab and restores the snapshot without
+/// recreating a node, then restores the backup. That cluster stays.
+fn take_over_a_lab(lab: &Lab, release: &str) -> Result {
+    let released = |line: &str| run_released(lab, release, line);
+    lab.down()?;
+    let recipient = lab.age_recipient()?;
+    lab.write(&format!(
+        "{}encryption: {{secrets: secretbox}}\nbackup: {{recipient: {recipient}}}\n",
+        nodes(1, 1)
+    ))?;
+    released("up")?;
+    released("kubectl create configmap released")?;
+    NODES
+        .into_iter()
+        .try_for_each(|node| released(&format!("ssh {node} touch {MARK}")))?;
+    released("snapshot save released")?;
+    released("ssh m1 hostname M1")?;
+    released("backup --out backup.age")?;
+    let uids = lab.get("nodes", "..metadata.uid")?;
     let is_same_cluster = || {
-        for node in NODES {
-            program.says(&["ssh", node, "test", "-e", MARK])?;
-        }
-        expect(node_uids(program)? == uids, "the same Node objects")?;
-        program.keeps(&["released".to_owned()])?;
-        program.is_healthy()
+        NODES
+            .into_iter()
+            .try_for_each(|node| lab.ssh(node, &format!("test -e {MARK}")).map(drop))?;
+        equal(&lab.get("nodes", "..metadata.uid")?, &uids)?;
+        lab.has_stored("released")?;
+        lab.is_healthy()
     };
 
     // The node still has the released backup script, and an upper-case host name.
-    keeps_keys(program, "backup", &["backup", "--out", "current.age"])?;
-    program.says(&["ssh", "m1", "hostname", "m1"])?;
-    keeps_keys(program, "up", &["up"])?;
-    program.is_as_planned()?;
-    program.says(&["ssh", "m1", "/etc/regent/backup", "now"])?;
+    keeps_keys(lab, "backup", "backup --out current.age")?;
+    lab.ssh("m1", "hostname m1")?;
+    keeps_keys(lab, "up", "up")?;
+    lab.is_unchanged()?;
+    lab.ssh("m1", "/etc/regent/backup now")?;
     is_same_cluster()?;
-    an_unusable_backup_fails(program)?;
 
-    keeps_keys(
-        program,
-        "snapshot-restore",
-        &["snapshot", "restore", "released"],
-    )?;
-    program.says(&["up"])?;
+    keeps_keys(lab, "snapshot-restore", "snapshot restore released")?;
+    lab.run("up")?;
     is_same_cluster()?;
-    keeps_keys(program, "snapshot-rm", &["snapshot", "rm", "released"])?;
-    other_commands_keep_their_keys(program)?;
+    keeps_keys(lab, "snapshot-rm", "snapshot rm released")?;
 
-    keeps_keys(program, "down", &["down"])?;
-    program.says(&BACKUP)?;
-    program.keeps(&["released".to_owned()])?;
-    program.is_healthy()?;
-    Ok(format!("the lab, snapshot and backup of {RELEASE} work"))
+    keeps_keys(lab, "down", "down")?;
+    lab.run(&format!("up {FROM_BACKUP}"))?;
+    lab.has_stored("released")?;
+    lab.is_healthy()
 }
 
-fn other_commands_keep_their_keys(program: &Program) -> Result {
-    let probe = [
-        "exec",
-        "--",
-        env!("CARGO_BIN_EXE_regent"),
-        "--json",
-        "probe",
-        "--for",
-        "2s",
-    ];
-    json_keys::check("probe", &program.says(&probe)?)?;
+/// A CA key that does not match its certificate passes the script's checks, but not the restore's.
+pub fn an_unusable_backup_fails(lab: &Lab) -> Result {
+    let list = || lab.ssh("m1", "ls /var/lib/regent/backups/*.age");
+    lab.ssh("m1", "/etc/regent/backup now")?;
+    let before = list()?;
+    lab.ssh(
+        "m1",
+        "cd /etc/kubernetes/pki; cp ca.key /root; cp front-proxy-ca.key ca.key",
+    )?;
+    let refusal = lab.refuses("backup --out unusable.age", FAILED, &["cannot be restored"]);
+    lab.ssh("m1", "cp /root/ca.key /etc/kubernetes/pki")?;
+    refusal?;
+    contains(list()?, &before)?;
+    expect(!lab.directory().join("unusable.age").exists(), "no file")
+}
+
+pub fn commands_keep_their_released_keys(lab: &Lab) -> Result {
+    json_keys::check("probe", &lab.run("exec -- regent --json probe --for 2s")?)?;
     let run = |commands: &[(&str, &str)]| {
-        commands.iter().try_for_each(|(name, command)| {
-            keeps_keys(program, name, &command.split(' ').collect::<Vec<_>>())
-        })
+        commands
+            .iter()
+            .try_for_each(|(name, line)| keeps_keys(lab, name, line))
     };
     run(&[
         ("status", "status"),
+        ("list", "list"),
         ("store-list", "store list"),
         ("kubeconfig", "kubeconfig --path"),
         ("kubeconfig-user", "kubeconfig --user ada"),
         ("etcd-defrag", "etcd defrag"),
         ("snapshot-save", "snapshot save released"),
         ("snapshot-rm", "snapshot rm released"),
+        ("stop", "stop"),
+        ("start", "start"),
         ("node-stop", "node stop w1"),
     ])?;
-    program.dies_at(&["up"], "start w1/before")?;
+    lab.dies_at("up", "start w1/before")?;
     run(&[
         ("rollback", "rollback"),
         ("node-stop", "node stop m1"),
@@ -139,81 +153,43 @@ fn other_commands_keep_their_keys(program: &Program) -> Result {
     ])
 }
 
-/// A CA key that does not match its certificate passes the script's checks, but not the restore's.
-fn an_unusable_backup_fails(program: &Program) -> Result {
-    let list = || program.says(&["ssh", "m1", "ls /var/lib/regent/backups/omicron-*"]);
-    let before = list()?;
-    let spoil = "cd /etc/kubernetes/pki && cp ca.key /root && cp front-proxy-ca.key ca.key";
-    program.says(&["ssh", "m1", spoil])?;
-    let refused = program.refuses(&["backup", "--out", "unusable.age"], FAILED)?;
-    program.says(&["ssh", "m1", "cp /root/ca.key /etc/kubernetes/pki"])?;
-    expect(refused.contains("cannot be restored"), refused)?;
-    let after = list()?;
-    expect(
-        after.starts_with(&before),
-        format!("{before} before, then {after}"),
-    )?;
-    let written = program.directory()?.join("unusable.age").exists();
-    expect(!written, "no file is written")
+fn keeps_keys(lab: &Lab, name: &str, line: &str) -> Result {
+    json_keys::check(name, &lab.run(&format!("--json {line}"))?)
 }
 
-fn keeps_keys(program: &Program, name: &str, args: &[&str]) -> Result {
-    json_keys::check(name, &program.says(&[&["--json"], args].concat())?)
+pub fn one_server_is_bare(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN])
 }
 
-fn node_uids(program: &Program) -> Result<String> {
-    program.says(&[
-        "kubectl",
-        "get",
-        "nodes",
-        "--output=jsonpath={..metadata.uid}",
-    ])
+/// Its node is a container.
+pub fn a_server_of_release_0_1_keeps_working(servers: &Servers) -> Result {
+    take_over_a_server(servers, RELEASES[0])
 }
 
-/// The same command with another binary.
-fn with_binary(command: &Command, binary: &Utf8Path) -> Command {
-    let mut other = Command::new(binary);
-    let variables = command.get_envs();
-    other
-        .args(command.get_args())
-        .envs(variables.filter_map(|(name, value)| Some((name, value?))))
-        .stdin(std::process::Stdio::null());
-    if let Some(directory) = command.get_current_dir() {
-        other.current_dir(directory);
-    }
-    other
+/// Its node is the server itself, which has a host record.
+pub fn a_server_of_97d9e291_keeps_working(servers: &Servers) -> Result {
+    take_over_a_server(servers, RELEASES[1])
 }
 
-/// Builds the released commit from this repository's history. Cargo's cache keeps the result.
-fn released_binary() -> Result<Utf8PathBuf> {
-    if let Ok(named) = std::env::var(VARIABLE) {
-        return Ok(camino::absolute_utf8(named)?);
-    }
-    let source = Utf8Path::new(env!("CARGO_TARGET_TMPDIR")).join(RELEASE);
-    fs::create_dir_all(&source)?;
-    let archive = source.join("source.tar");
-    let mut git = Command::new("git");
-    git.args([
-        "-C",
-        env!("CARGO_MANIFEST_DIR"),
-        "archive",
-        "--output",
-        archive.as_str(),
-        RELEASE,
-    ]);
-    says(git).map_err(|error| format!("{error}; set {VARIABLE} to a binary of {RELEASE}"))?;
-    tar::Archive::new(fs::File::open(&archive)?).unpack(&source)?;
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args([
-        "build",
-        "--locked",
-        "--bin",
-        "regent",
-        "--target-dir",
-        "target",
-    ]);
-    cargo.current_dir(&source);
-    let built = finish_within(cargo, BUILD)?;
-    expect(built.status.success(), said(&built))?;
-    Ok(source.join("target/debug/regent"))
+/// The released binary creates a cluster from its own file. The current one runs it without recreating the node, and then
+/// leaves the server as it was.
+fn take_over_a_server(servers: &Servers, release: &str) -> Result {
+    let released = |line: &str| run_released(servers, release, line);
+    servers.forget_the_cluster()?;
+    released(&format!("init --ssh {FIRST} --endpoint {ENDPOINT}"))?;
+    // The rack reaches no mirror.
+    let builder = Lab::second(servers.workspace())?;
+    builder.put("cluster.yaml", servers.text()?)?;
+    run_released(&builder, release, "store build")?;
+    released("up")?;
+    released("kubectl create configmap released")?;
+    let uids = servers.get("nodes", "..metadata.uid")?;
+
+    servers.is_healthy()?;
+    servers.run("up")?;
+    servers.is_unchanged()?;
+    equal(servers.get("nodes", "..metadata.uid")?, uids)?;
+    servers.has_stored("released")?;
+    servers.run("down")?;
+    servers.are_as_before()
 }

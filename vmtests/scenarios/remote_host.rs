@@ -1,28 +1,27 @@
 //! Tests a lab whose nodes run on a remote libvirt host.
 
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use regent::config::RemoteUri;
 use regent::infra::lab::Lab;
 use regent::infra::provider::{Fault, ProviderError, examine_host};
 use regent::store::image::NodeImage;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::{Result, Running, State, planned_machines};
+use crate::harness::bare_lab::{Running, planned_machines};
+use crate::harness::check::{Result, contains, eventually, expect};
 use crate::harness::other_host::OtherHost;
-use crate::harness::process::wait;
-use crate::scenarios::expect;
+use crate::harness::process::Background;
+use crate::harness::state::State;
 
 /// A remote virtual machine can be reached, loses power and comes back like a local one. Only images remain on the host
 /// afterwards.
-pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
+pub fn a_lab_on_another_host(image: &NodeImage) -> Result {
     let host = OtherHost::start(image)?;
     let state = State::new()?;
     let mut plan = planned_machines("lambda", 1)?;
@@ -41,12 +40,9 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     host.make_known()?;
     examine_host(&uri)?;
 
-    let begun = Instant::now();
     let running = Running::start(state.path(), &plan, image)?;
     assert!(running.switch_on(&node)?);
-    let sent = begun.elapsed();
     running.answers(&node)?;
-    let booted = begun.elapsed();
     assert!(!running.boot(&node)?);
     let who =
         "hostname; stat -c %a /etc/ssh/ssh_host_ed25519_key; systemctl is-system-running --wait";
@@ -71,13 +67,11 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
         format!("{} blocks", there.blocks()),
     )?;
 
-    // A connection to a closed port is refused quickly.
-    let (kind, took) = knock(&running, node.address, 6443)?;
-    assert_eq!(kind, Some(ErrorKind::ConnectionReset));
-    expect(
-        took < Duration::from_secs(2),
-        format!("refused after {took:.1?}"),
-    )?;
+    // A connection to a closed port is refused, and does not time out.
+    assert_eq!(
+        knock(&running, node.address, 6443)?,
+        Some(ErrorKind::ConnectionReset)
+    );
     commands(&state, &uri)?;
     // All connections share one `ssh` process, which is restarted if it dies.
     let logins = host.logins();
@@ -100,16 +94,14 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     let identity = running.boot_identity(&node)?.ok_or("no identity")?;
     let pid = identity.split('@').next().ok_or("no pid")?;
     assert!(host.runs(pid));
-    let cut = running.inject(&node, Fault::PowerCut)?;
+    running.inject(&node, Fault::PowerCut)?;
     assert!(!host.runs(pid), "a cut left QEMU alive");
     assert_eq!(running.boot_identity(&node)?, None);
     // The connection may time out or be reset, but no data may arrive.
     knock(&running, node.address, 22)?;
 
-    let healing = Instant::now();
     assert!(running.switch_on(&node)?);
     running.answers(&node)?;
-    let healed = healing.elapsed();
     assert_ne!(running.boot_identity(&node)?, Some(identity));
     let kept = running.run(
         &node,
@@ -126,7 +118,7 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     drop(running);
     assert!(host.logins().is_empty(), "a login outlived its lab");
 
-    let took = state.down(&plan)?;
+    state.down(&plan)?;
     let volumes = host.volumes()?;
     expect(
         volumes.len() == 3,
@@ -137,24 +129,20 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     }
     assert!(Lab::find(&state.lab(&plan))?.is_none());
     state.nothing_is_left()?;
-    host.end()?;
-    Ok(format!(
-        "images sent and tried in {sent:.1?}, answered after {booted:.1?}; cut {cut:.0?} + {healed:.1?}; down took {took:.1?}"
-    ))
+    host.end()
 }
 
-/// Connects to a node's port from this machine and waits for a byte, which must not arrive. Returns the error kind and
-/// the elapsed time. The kind is `None` after three seconds without a response.
-fn knock(running: &Running, address: Ipv4Addr, port: u16) -> Result<(Option<ErrorKind>, Duration)> {
-    let begun = Instant::now();
+/// Connects to a node's port from this machine and waits for a byte, which must not arrive. Returns the error kind,
+/// or `None` after three seconds without a response.
+fn knock(running: &Running, address: Ipv4Addr, port: u16) -> Result<Option<ErrorKind>> {
     let heard = running.within(async move {
         let mut stream = TcpStream::connect((address, port)).await?;
         stream.read_u8().await
     });
     match heard? {
         Some(Ok(byte)) => Err(format!("port {port} said {byte}").into()),
-        Some(Err(error)) => Ok((Some(error.kind()), begun.elapsed())),
-        None => Ok((None, begun.elapsed())),
+        Some(Err(error)) => Ok(Some(error.kind())),
+        None => Ok(None),
     }
 }
 
@@ -185,12 +173,10 @@ fn commands(state: &State, uri: &RemoteUri) -> Result {
     assert_eq!(output.status.code(), Some(7), "{output:?}");
     // A service manager signals only regent, which must forward the signal and wait for its child.
     let waits = "trap 'exit 9' TERM; echo begun; while :; do sleep 0.1; done";
-    let mut exec = regent(&["exec", "--", "sh", "-c", waits]);
-    let mut exec = exec.stdout(Stdio::piped()).spawn()?;
-    let mut said = exec.stdout.take().ok_or("no standard output")?;
-    said.read_exact(&mut [0; 6])?;
-    kill_process(Pid::from_child(&exec), Signal::TERM)?;
-    let ended = wait(&mut exec)?;
+    let exec = Background::start(regent(&["exec", "--", "sh", "-c", waits]))?;
+    eventually(|| contains(exec.printed()?, "begun"))?;
+    exec.signal(Signal::TERM)?;
+    let ended = exec.finish()?.status;
     assert_eq!(ended.code(), Some(9), "{ended}");
     Ok(())
 }

@@ -1,13 +1,6 @@
 //! The preflight and the data check against a real API server, with real budgets, webhooks and volumes.
 
-use std::time::{Duration, Instant};
-
-use regent::store::image::NodeImage;
-
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::program::{FAILED, Program, USAGE};
-use crate::scenarios::{expect, patiently};
+use crate::harness::prelude::*;
 
 /// A single replica with a hostPath volume and a budget, a volume that no pod uses, and a log collector.
 const WORKLOADS: &str = "\
@@ -69,7 +62,7 @@ const RESOURCES: [&str; 8] = [
 /// cluster keeps working.
 fn webhooks() -> String {
     let webhooks = RESOURCES.map(|resource| {
-        serde_json::json!({
+        json!({
             "name": format!("{}.example.com", resource.replace('/', "-")),
             "admissionReviewVersions": ["v1"], "sideEffects": "None", "failurePolicy": "Fail",
             "clientConfig": { "service": { "namespace": "default", "name": "gone" } },
@@ -77,49 +70,26 @@ fn webhooks() -> String {
             "rules": [{ "apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE"], "resources": [resource] }],
         })
     });
-    let configuration = serde_json::json!({
+    let configuration = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
         "metadata": { "name": "gone" }, "webhooks": webhooks,
     });
     configuration.to_string()
 }
 
-fn contains_all(text: &str, words: &[&str]) -> Result {
-    let missing = words.iter().filter(|word| !text.contains(*word));
-    let missing: Vec<_> = missing.collect();
-    expect(missing.is_empty(), format!("{missing:?} in: {text}"))
-}
-
 /// `replace` names all data, budgets and webhooks in its way, and touches nothing. With consent, the node is replaced.
-pub fn preflight_protects_workloads(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let uids = || {
-        program.says(&[
-            "kubectl",
-            "get",
-            "nodes",
-            "--output=jsonpath={.items[*].metadata.uid}",
-        ])
-    };
+pub fn preflight_protects_workloads(lab: &Lab) -> Result {
+    let uids = || lab.get("nodes", ".items[*].metadata.uid");
     let before = uids()?;
-    let begun = Instant::now();
     contains_all(
-        &program.says(&["replace", "w1", "--dry-run"])?,
+        lab.run("replace w1 --dry-run")?,
         &["w1: cordon", "w1: kubeadm join"],
     )?;
-    let dry_run = begun.elapsed();
 
-    program.deploys(WORKLOADS)?;
-    program.says(&[
-        "kubectl",
-        "wait",
-        "--for=jsonpath={.status.phase}=Bound",
-        "pv/orders",
-    ])?;
-    program.says(&["ssh", "w1", "echo 1 >/srv/db/table"])?;
-    let file = program.directory()?.join("webhooks.json");
-    std::fs::write(&file, webhooks())?;
-    program.says(&["kubectl", "apply", "--filename", file.as_str()])?;
+    lab.deploy(WORKLOADS)?;
+    lab.run("kubectl wait --for=jsonpath={.status.phase}=Bound pv/orders")?;
+    lab.ssh("w1", "echo 1 >/srv/db/table")?;
+    lab.apply(&webhooks())?;
     let webhooks = RESOURCES.map(|it| format!("\"{}.example.com\"", it.replace('/', "-")));
     let mut expected = vec![
         "--discard-data w1:/srv/db",
@@ -133,54 +103,27 @@ pub fn preflight_protects_workloads(program: &Program) -> Seen {
             .map(String::as_str)
             .filter(|it| !it.contains("configmaps")),
     );
-    let refusal = patiently(|| {
-        let refusal = program.refuses(&["replace", "w1"], USAGE)?;
-        contains_all(&refusal, &expected).map(|()| refusal)
-    })?;
-    expect(
-        !refusal.contains("/var/log") && !refusal.contains("configmaps"),
-        refusal,
-    )?;
-    let refusal = program.refuses(&["replace", "m2"], FAILED)?;
-    contains_all(
-        &refusal,
+    let refusal = eventually(|| lab.refuses("replace w1", USAGE, &expected))?;
+    lacks(&refusal, "/var/log").and(lacks(&refusal, "configmaps"))?;
+    lab.refuses(
+        "replace m2",
+        FAILED,
         &["cannot create a bootstrap token", "secrets.example.com"],
     )?;
-    expect(uids()? == before, "the refusals deleted no Node")?;
-    expect(
-        program.says(&["ssh", "w1", "cat /srv/db/table"])? == "1\n",
-        "the data is still there",
-    )?;
+    equal(&uids()?, &before)?;
+    equal(lab.ssh("w1", "cat /srv/db/table")?, "1\n")?;
 
-    program.says(&[
-        "kubectl",
-        "delete",
-        "validatingwebhookconfiguration/gone",
-        "pdb/app",
-    ])?;
-    program.says(&[
-        "replace",
-        "w1",
-        "--discard-data",
-        "w1:/srv/db",
-        "--discard-data",
-        "pv/orders",
-    ])?;
-    expect(uids()? != before, "w1 is a new Node")?;
-    program.says(&[
-        "kubectl",
-        "delete",
-        "deployment/app",
-        "daemonset/logs",
-        "pvc/orders",
-        "pv/orders",
-    ])?;
-    program.is_healthy()?;
-    Ok(format!("dry run in {dry_run:.1?}"))
+    lab.run("kubectl delete validatingwebhookconfiguration/gone pdb/app")?;
+    lab.run("replace w1 --discard-data w1:/srv/db --discard-data pv/orders")?;
+    expect(uids()? != before, "a new Node w1")?;
+    lab.run("kubectl delete deployment/app daemonset/logs pvc/orders pv/orders")
+        .map(drop)
 }
 
-/// A pod that needs longer than three minutes to stop.
-const SLOW_POD: &str = "\
+/// The pod's preStop hook takes longer than three minutes, and runs to its end.
+pub fn a_drain_waits_for_a_slow_pod(lab: &Lab) -> Result {
+    /// A pod that needs longer than three minutes to stop.
+    const SLOW_POD: &str = "\
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: app, namespace: default}
@@ -192,81 +135,53 @@ spec:
       terminationGracePeriodSeconds: 300
       containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\", lifecycle: {preStop: {sleep: {seconds: 200}}}}]
 ";
-
-/// A drain waits for a pod's whole grace period.
-pub fn drain_waits_for_a_slow_pod(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    program.deploys(SLOW_POD)?;
+    lab.mark_as_spent();
+    lab.deploy(SLOW_POD)?;
     let begun = Instant::now();
-    program.says(&["replace", "w1"])?;
-    let took = begun.elapsed();
+    lab.run("replace w1")?;
     expect(
-        took > Duration::from_secs(200),
-        format!("the pod's preStop hook ran to its end, not for {took:.0?}"),
-    )?;
-    program.says(&["kubectl", "scale", "deployment/app", "--replicas=0"])?;
-    program.says(&[
-        "kubectl",
-        "delete",
-        "pods",
-        "--selector=app=app",
-        "--force",
-        "--ignore-not-found",
-    ])?;
-    program.says(&["kubectl", "delete", "deployment/app"])?;
-    program.is_healthy()?;
-    Ok(format!("replaced in {took:.0?}"))
+        begun.elapsed() > Duration::from_secs(200),
+        format_args!("a wait of 200 s, not {:?}", begun.elapsed()),
+    )
 }
 
-/// Reports how long a dry run takes as the cluster grows to 5,000 pods and 500 volumes. The pods are never scheduled.
-pub fn preflight_time_by_cluster_size(_: &NodeImage) -> Seen {
-    let program =
-        Program::with("apiVersion: regent/v1\nname: omicron\nhypervisor: { driver: lxc }\n")?;
-    program.down_after(time_by_cluster_size(&program))
+/// Creates pods that are never scheduled, and a volume for every tenth.
+pub fn add_idle_pods(lab: &Lab, numbers: std::ops::Range<u32>) -> Result {
+    let pods = numbers.clone().map(|number| {
+        let spec = json!({"schedulerName": "none", "containers": [{"name": "app", "image": "app"}]});
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": format!("app-{number}")}, "spec": spec})
+    });
+    let volumes = (numbers.start / 10..numbers.end / 10).map(|number| {
+        let path = json!({"path": format!("/srv/{number}")});
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": path});
+        json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": format!("data-{number}")}, "spec": spec})
+    });
+    create_all(lab, &pods.chain(volumes).collect::<Vec<_>>())
 }
 
-fn time_by_cluster_size(program: &Program) -> Seen {
-    program.is_as_planned()?;
-    let median = || -> Result<Duration> {
-        let mut times = Vec::new();
-        for _ in 0..5 {
-            let begun = Instant::now();
-            program.says(&["replace", "w1", "--dry-run"])?;
-            times.push(begun.elapsed());
-        }
-        times.sort();
-        Ok(times[2])
-    };
-    let mut figures = vec![format!("0 pods {:.2?}", median()?)];
-    let file = program.directory()?.join("objects.json");
-    for (first, end) in [(0, 1250), (1250, 2500), (2500, 5000)] {
-        let pods = (first..end).map(|number| {
-            let spec = serde_json::json!({ "schedulerName": "none", "containers": [{ "name": "app", "image": "app" }] });
-            serde_json::json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": format!("app-{number}") }, "spec": spec })
-        });
-        let volumes = (first / 10..end / 10).map(|number| {
-            let spec = serde_json::json!({ "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Gi" }, "hostPath": { "path": format!("/srv/{number}") } });
-            serde_json::json!({ "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": format!("data-{number}") }, "spec": spec })
-        });
-        let items: Vec<_> = pods.chain(volumes).collect();
-        std::fs::write(
-            &file,
-            serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string(),
-        )?;
-        program.says(&[
-            "kubectl",
-            "create",
-            "--validate=false",
-            "--filename",
-            file.as_str(),
-        ])?;
-        figures.push(format!("{end} pods {:.2?}", median()?));
-    }
-    // The last volume is on the last page.
-    program.says(&["ssh", "w1", "mkdir -p /srv/499 && touch /srv/499/table"])?;
-    contains_all(
-        &program.refuses(&["replace", "w1"], USAGE)?,
-        &["pv/data-499"],
+pub fn create_all(lab: &Lab, items: &[Value]) -> Result {
+    lab.put(
+        "objects.json",
+        json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string(),
     )?;
-    Ok(figures.join(", "))
+    lab.run("kubectl create --validate=false --filename objects.json")
+        .map(drop)
+}
+
+/// With 5,000 pods, the preflight still finds the volume on the last page, the verifier watches every pod, and a budget
+/// for a Service that does not exist still stops `verify` before its fault.
+pub fn every_page_of_a_large_cluster_is_read(lab: &Lab) -> Result {
+    add_idle_pods(lab, 0..5000)?;
+    lab.ssh("w1", "mkdir -p /srv/499; touch /srv/499/table")?;
+    lab.refuses("replace w1", USAGE, &["pv/data-499"])?;
+    let probed =
+        crate::harness::regent::last_line(&lab.run("exec -- regent probe --for 1s --json")?)?;
+    equal(&probed["workloads"]["watched"]["pods"], 5000)?;
+    lab.append("budgets: {services: {default/shpo: 1s}}")?;
+    lab.refuses(
+        "verify --fault restart-load-balancer",
+        1,
+        &["VOID", "names default/shpo, but no such Service"],
+    )
+    .map(drop)
 }

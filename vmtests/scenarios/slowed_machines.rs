@@ -1,52 +1,49 @@
-//! The full shape on virtual machines: three control-plane nodes, a worker and a load balancer, emulated in slowed time.
+//! Kubernetes on emulated virtual machines.
 
-use std::time::{Duration, Instant};
-
-use regent::store::image::NodeImage;
 use regent::verify::{Probe, Ruling, Verdict};
 
-use crate::harness::cluster::Seen;
-use crate::harness::process::{finish_within, said};
-use crate::harness::program::Program;
-use crate::harness::runner::keep;
-use crate::scenarios::expect;
+use crate::harness::prelude::*;
+use crate::harness::process::finish_within;
+use crate::harness::regent::last_line;
 
-/// It has a name of its own, because it holds that name on the host for most of an hour.
-const CLUSTER: &str = "\
-apiVersion: regent/v1
-name: upsilon
-hypervisor: { driver: qemu, slowdown: 20 }
-controlPlane: { count: 3 }
-workers: { count: 1 }
-";
-
-/// The limit for each command, in real time.
-const LIMIT: Duration = Duration::from_secs(2 * 3600);
-
-/// The etcd leader's virtual machine loses power under load. The other two go on, and have every acknowledged write.
-pub fn three_control_plane_vms_lose_their_leader(_: &NodeImage) -> Seen {
-    let program = Program::with(CLUSTER)?;
-    let seen = lose_leader(&program);
-    if seen.is_err() && keep() {
-        let (file, state) = (program.file()?, program.paths()?.state());
-        println!("REGENT_KEEP: the lab is still running: regent -f {file} --state {state} status");
-        std::mem::forget(program);
-        return seen;
-    }
-    program.down_after(seen)
+/// Unmodified kubeadm creates a control plane on a virtual machine, which comes back with its data after a power cut.
+/// Emulated on two cores, it is Ready after three to seven minutes, and serves again after one or two.
+pub fn a_control_plane_vm_loses_power(lab: &Lab) -> Result {
+    let until = |line: &str, phrase: &str| {
+        eventually_within(Duration::from_secs(900), || {
+            contains(lab.run(line)?, phrase)
+        })
+    };
+    lab.write(&nodes(1, 0))?;
+    lab.edit("driver: lxc", "driver: qemu")?;
+    lab.run_for_hours("store build")?;
+    // The rest of `up` waits for CoreDNS, which takes as long again and tests nothing about virtual machines.
+    let up = Background::start(lab.command("up")?)?;
+    until("kubectl get node m1", " Ready ")?;
+    drop(up);
+    eventually_within(Duration::from_secs(300), || lab.store("kept"))?;
+    lab.run("node cut m1")?;
+    lab.run("node start m1")?;
+    until("kubectl get configmap kept", "kept")?;
+    // The API may still show a dead kubelet's last status.
+    until(
+        "ssh m1 'curl -sf --max-time 5 http://127.0.0.1:10248/healthz'",
+        "ok",
+    )?;
+    until("kubectl get node m1", " Ready ")
 }
 
-fn lose_leader(program: &Program) -> Seen {
-    let begun = Instant::now();
-    let up = finish_within(program.command(&["up"])?, LIMIT)?;
-    expect(up.status.success(), said(&up))?;
-    let created = begun.elapsed();
-
-    let verify = ["verify", "--json", "--no-heal", "--hold", "15"];
-    let verify = finish_within(program.command(&verify)?, LIMIT)?;
-    let printed = String::from_utf8_lossy(&verify.stdout);
-    let verdict: Verdict = serde_json::from_str(printed.lines().last().unwrap_or_default())
-        .map_err(|_| format!("no verdict: {}", said(&verify)))?;
+/// Three control-plane nodes, a worker and a load balancer, in slowed time. The etcd leader's machine loses power under
+/// load. The other two go on, and have every acknowledged write.
+pub fn three_control_plane_vms_lose_their_leader(lab: &Lab) -> Result {
+    lab.write(&nodes(3, 1))?;
+    lab.edit("driver: lxc", "driver: qemu, slowdown: 20")?;
+    lab.run_for_hours("up")?;
+    let verify = finish_within(
+        lab.command("verify --json --no-heal --hold 15")?,
+        Duration::from_secs(2 * 3600),
+    )?;
+    let verdict: Verdict = serde_json::from_value(last_line(&String::from_utf8(verify.stdout)?)?)?;
     // Budgets are not required: they would judge the host's spare CPU time.
     let (ledger, reasons) = (&verdict.ledger, &verdict.reasons);
     let is_valid = verdict.verdict != Ruling::Void;
@@ -63,10 +60,6 @@ fn lose_leader(program: &Program) -> Seen {
         let is_stated = versions.get(key).is_some_and(|stated| stated == value);
         expect(is_stated, format!("{key}: {value} in {versions:?}"))?;
     }
-    Ok(format!(
-        "up after {created:.0?}; {:?}; 0 of {} acknowledged writes lost; writes out for {:.1} s of the nodes' time",
-        verdict.verdict,
-        ledger.acknowledged,
-        writes.outage_ms / 1e3
-    ))
+    println!("        {}", regent::verify::headline(&verdict));
+    Ok(())
 }

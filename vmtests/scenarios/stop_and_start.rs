@@ -1,112 +1,83 @@
 //! `stop`, `start` and `list`, and a lab after a reboot of its host.
 
-use std::process::{Command, Stdio};
+use camino::{Utf8Path, Utf8PathBuf};
 
-use camino::Utf8Path;
-use regent::store::image::NodeImage;
-use serde_json::Value;
+use crate::harness::prelude::*;
+use crate::harness::verdicts::{entry, has};
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::says;
-use crate::harness::program::{FAILED, Program};
-use crate::scenarios::{expect, patiently};
+pub fn one_master_comes_up_alone(workspace: &Workspace) -> Result<Lab> {
+    Lab::new(workspace)?.up(&nodes(1, 0))
+}
 
-const CLUSTER: &str = "\
-apiVersion: regent/v1
-name: omicron
-hypervisor: { driver: lxc }
-controlPlane: { count: 1 }
-workers: { count: 0 }
-";
-
-/// A unit that leaves a line only if its node shuts down cleanly.
-const WITNESS: &str = "systemd-run --quiet --unit witness --remain-after-exit \
+/// The lab keeps its data through a killed `stop`, a `stop`, a killed `start` and a `start`, which ignores the file.
+pub fn a_lab_stops_and_starts(lab: &Lab) -> Result {
+    /// A unit that leaves a line only if its node shuts down cleanly.
+    const WITNESS: &str = "systemd-run --quiet --unit witness --remain-after-exit \
     --property 'ExecStop=/bin/sh -c \"echo clean >>/root/witness\"' true";
+    lab.store("before-stop")?;
+    lab.ssh("m1", WITNESS)?;
+    is_listed(lab, &json!({"state": "running"}))?;
 
-/// A lab keeps its data through `stop`, a killed `stop`, a killed `start` and a reboot of the host.
-pub fn a_lab_stops_and_starts(_: &NodeImage) -> Seen {
-    let program = Program::with(CLUSTER)?;
-    program.down_after(stop_and_start(&program))
+    let stop = Background::start(lab.command("stop")?)?;
+    eventually(|| {
+        expect(
+            lab.paths()?.root().join("stopped").exists(),
+            "a stop that has begun",
+        )
+    })?;
+    drop(stop);
+    lab.run("stop")?;
+    expect(processes(lab)?.is_empty(), "no process left")?;
+    expect(!registration(lab).exists(), "a free name")?;
+    is_listed(lab, &json!({"state": "stopped"}))?;
+    changes(lab, "stop", false)?;
+    lab.refuses("status", FAILED, &["is stopped", " start`"])?;
+
+    lab.write(&nodes(1, 1))?;
+    lab.dies_at("start", "start m1/after")?;
+    equal(&lab.json("start")?["start"], lab.name())?;
+    is_listed(lab, &json!({"nodes": ["lb1", "m1"]}))?;
+    equal(lab.ssh("m1", "cat /root/witness")?, "clean\n")
 }
 
-fn stop_and_start(program: &Program) -> Seen {
-    program.says(&["up"])?;
-    program.note("before-stop")?;
-    program.says(&["ssh", "m1", WITNESS])?;
-    expect_state(program, "running")?;
-
-    kill_stop(program)?;
-    program.says(&["stop"])?;
-    expect(processes(program)?.is_empty(), "no process is left")?;
-    expect(!registration().exists(), "the name is free")?;
-    expect_state(program, "stopped")?;
-    expect(!changes(program, "stop")?, "a second stop does nothing")?;
-    let refused = program.refuses(&["status"], FAILED)?;
-    expect(
-        refused.contains("is stopped") && refused.contains(" start`"),
-        refused,
-    )?;
-
-    program.write(&CLUSTER.replace("count: 0", "count: 1"))?;
-    program.dies_at(&["start"], "start m1/after")?;
-    let started = program.says(&["start", "--json"])?;
-    expect(started.contains(r#""start":"omicron""#), started)?;
-    let nodes = &listed(program)?["nodes"];
-    let is_unchanged = *nodes == serde_json::json!(["lb1", "m1"]);
-    expect(is_unchanged, format!("the file was not applied: {nodes}"))?;
-    let witness = program.says(&["ssh", "m1", "cat /root/witness"])?;
-    expect(witness == "clean\n", witness)?;
-    program.note("before-reboot")?;
-
-    reboot_host(program)?;
-    expect_state(program, "stopped")?;
-    expect(changes(program, "start")?, "start has work to do")?;
-    program.keeps(&["before-stop", "before-reboot"].map(str::to_owned))?;
-    program.is_healthy()?;
-    expect(!changes(program, "start")?, "a second start does nothing")?;
-    Ok("the data outlived a stop and a reboot".to_owned())
+pub fn a_lab_starts_after_a_reboot_of_the_host(lab: &Lab) -> Result {
+    lab.store("before-reboot")?;
+    reboot_host(lab)?;
+    is_listed(lab, &json!({"state": "stopped"}))?;
+    changes(lab, "start", true)?;
+    lab.has_stored("before-stop before-reboot")?;
+    lab.is_healthy()?;
+    changes(lab, "start", false)
 }
 
-/// Runs `stop` or `start` by name, without a file, and returns whether it changed anything.
-fn changes(program: &Program, verb: &str) -> Result<bool> {
-    let command = program.command_with("/nowhere".into(), &[verb, "omicron", "--json"])?;
-    let result: Value = says(command)?.lines().last().ok_or("no result")?.parse()?;
-    Ok(result["changed"].as_bool().ok_or("no `changed`")?)
+/// Runs `stop` or `start` by name, without a file.
+#[track_caller]
+fn changes(lab: &Lab, verb: &str, changed: bool) -> Result {
+    has(
+        &lab.json(&format!("-f /nowhere {verb} {}", lab.name()))?,
+        &json!({"changed": changed}),
+    )
 }
 
-fn listed(program: &Program) -> Result<Value> {
-    let all: Vec<Value> = serde_json::from_str(&program.says(&["list", "--json"])?)?;
-    let root = program.paths()?.root().to_string();
-    let own = all
-        .into_iter()
-        .find(|lab| lab["directory"] == root.as_str());
-    Ok(own.ok_or("the lab is not listed")?)
+#[track_caller]
+fn is_listed(lab: &Lab, expected: &Value) -> Result {
+    has(
+        entry(
+            &lab.json("list")?,
+            "directory",
+            lab.paths()?.root().as_str(),
+        )?,
+        expected,
+    )
 }
 
-fn expect_state(program: &Program, state: &str) -> Result {
-    let lab = listed(program)?;
-    expect(lab["state"] == state, format!("{state}: {lab}"))
-}
-
-/// Kills `stop` as soon as it has begun.
-fn kill_stop(program: &Program) -> Result {
-    let mut stop = program.command(&["stop"])?;
-    let mut stop = stop.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    let mark = program.paths()?.root().join("stopped");
-    let begun = patiently(|| expect(mark.exists(), "stop has begun"));
-    stop.kill()?;
-    stop.wait()?;
-    begun
-}
-
-fn registration() -> &'static Utf8Path {
-    Utf8Path::new("/run/regent/labs/omicron.json")
+fn registration(lab: &Lab) -> Utf8PathBuf {
+    format!("/run/regent/labs/{}.json", lab.name()).into()
 }
 
 /// Returns the PIDs of the processes that hold the lab.
-fn processes(program: &Program) -> Result<Vec<String>> {
-    let mark = format!("REGENT_LAB={}\0", program.paths()?.root());
+fn processes(lab: &Lab) -> Result<Vec<String>> {
+    let mark = format!("REGENT_LAB={}\0", lab.paths()?.root());
     let all = Utf8Path::new("/proc").read_dir_utf8()?.flatten();
     let marked = all.filter(|process| {
         let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
@@ -119,25 +90,16 @@ fn processes(program: &Program) -> Result<Vec<String>> {
 
 /// Does to the lab what a reboot does: its processes, cgroups and registration vanish, and another process has the
 /// recorded PID. The files stay as they were.
-fn reboot_host(program: &Program) -> Result {
-    Command::new("kill")
-        .arg("-KILL")
-        .args(processes(program)?)
-        .status()?;
-    let cgroups = "find /sys/fs/cgroup -depth -type d -path '*/machine*omicron-*' -delete";
-    patiently(|| says(shell(cgroups)).map(drop))?;
-    std::fs::remove_file(registration())?;
-    let path = program.paths()?.record();
-    let mut record: Value = std::fs::read_to_string(&path)?.parse()?;
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
+fn reboot_host(lab: &Lab) -> Result {
+    lab.shell(&format!("kill -KILL {} || true", processes(lab)?.join(" ")))?;
+    eventually(|| {
+        lab.shell(&format!("find /sys/fs/cgroup -ignore_readdir_race -depth -type d -path '*/machine*{}-*' -delete", lab.name()))
+    })?;
+    fs::remove_file(registration(lab))?;
+    let path = lab.paths()?.record();
+    let mut record: Value = fs::read_to_string(&path)?.parse()?;
+    let stat = fs::read_to_string("/proc/self/stat")?;
     let started: u64 = stat.split(' ').nth(21).ok_or("no start time")?.parse()?;
-    record["connection"]["holder"] =
-        serde_json::json!({"pid": std::process::id(), "started": started});
-    Ok(std::fs::write(path, record.to_string())?)
-}
-
-fn shell(script: &str) -> Command {
-    let mut command = Command::new("sh");
-    command.args(["-c", script]);
-    command
+    record["connection"]["holder"] = json!({"pid": std::process::id(), "started": started});
+    Ok(fs::write(path, record.to_string())?)
 }

@@ -1,46 +1,50 @@
-//! Tests virtual machines, mostly without Kubernetes. They are emulated if the host has no hardware virtualisation.
+//! Tests virtual machines, without Kubernetes. They are emulated if the host has no hardware virtualisation.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::thread;
 
-use futures::FutureExt;
 use jiff::Timestamp;
 use regent::config::Driver;
 use regent::event::Events;
-use regent::infra::lab::{Lab, Snapshot};
+use regent::infra::lab::{Lab, LabPaths, Snapshot};
 use regent::infra::provider::{DomainState, Fault, ProviderError};
+use regent::infra::site::Site;
 use regent::ops;
+use regent::plan::Plan;
 use regent::store::image::NodeImage;
 
-use crate::harness::cluster::{Cluster, Seen};
-use crate::harness::lab::{Running, State, planned_control_plane, planned_machines};
-use crate::harness::own_cluster;
+use crate::harness::bare_lab::{Running, planned_machines};
+use crate::harness::check::{Result, eventually, expect};
+use crate::harness::state::State;
+use crate::harness::store;
+use crate::harness::workspace::Workspace;
 use crate::scenarios::faults;
-use crate::scenarios::{expect, patiently};
 
 /// Prints a guest's identity and system state.
 const WHO: &str = "hostname; systemctl is-system-running --wait; systemctl is-active containerd || true
     ip -4 -o addr show scope global | wc -l; stat -c %a /etc/ssh/ssh_host_ed25519_key; systemd-detect-virt --container || true";
 
+pub fn the_machine_image_is_built(_: &Workspace) -> Result<NodeImage> {
+    store::machine_image()
+}
+
 /// Tests on a virtual machine the server faults that containers do not support.
-pub fn vm_with_server_faults(image: &NodeImage) -> Seen {
+pub fn server_faults_work_on_a_vm(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let mut running = Running::start(state.path(), &plan, image)?;
     running.boot(&plan.nodes[1])?;
     faults::as_a_server(&mut running, &plan.nodes[1])?;
     drop(running);
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok("clock, full disk and late packets are proven and reverted; SysRq boots it".to_owned())
+    state.nothing_is_left()
 }
 
 /// One virtual machine boots its own kernel with its planned identity, and keeps synced data through a power cut.
-pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Seen {
+pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let node = &plan.nodes[0];
     let running = Running::start(state.path(), &plan, image)?;
-    let begun = Instant::now();
     running.boot(node)?;
-    let booted = begun.elapsed();
     running.run(node, "systemctl is-system-running --wait")?;
     let write = "echo kept >/etc/proof; sync; echo gone >/run/proof; uname -r";
     let kernel = running.run(node, write)?;
@@ -54,24 +58,20 @@ pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Seen {
     expect(kept == format!("{}\nkept\n-\n", node.name), kept)?;
     drop(running);
     state.down(&plan)?;
-    state.nothing_is_left()?;
-    Ok(format!("it answered after {booted:.1?}"))
+    state.nothing_is_left()
 }
 
 /// Two virtual machines boot with their planned identity. One goes through a power cut, a pause and a shutdown, and is
 /// removed. The other is restored from a snapshot.
-pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
+pub fn machines_boot_and_lose_power(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let (paths, [balancer, node]) = (state.lab(&plan), [&plan.nodes[0], &plan.nodes[1]]);
     let running = Running::start(state.path(), &plan, image)?;
-    let begun = Instant::now();
     assert!(running.switch_on(node)?);
     assert!(running.switch_on(balancer)?);
     // A successful login proves that the pinned host key and the authorized client key are installed.
     running.answers(node)?;
-    let booted = begun.elapsed();
     running.answers(balancer)?;
-    let both = begun.elapsed();
     assert!(!running.switch_on(node)?);
 
     // A load balancer has no pod network, so it runs no containers.
@@ -103,7 +103,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
         "{memory} MiB"
     );
     let accelerator = running.on(running.provider.accelerator(&node.name))?;
-    let accelerator = accelerator.ok_or("a machine without processors")?;
+    assert!(accelerator.is_some());
     assert_eq!(Lab::driver(&paths)?, Some(Driver::Qemu));
 
     let mut changes = running.on(running.provider.changes())?;
@@ -114,9 +114,9 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
         node,
         "echo kept > /var/lib/etcd/proof; sync; echo gone > /run/proof",
     )?;
-    let cut = running.inject(node, Fault::PowerCut)?;
+    running.inject(node, Fault::PowerCut)?;
     assert_eq!(running.boot_identity(node)?, None, "a cut left QEMU alive");
-    let healed = running.heal(node)?;
+    running.heal(node)?;
     assert_ne!(running.boot_identity(node)?, identity);
     assert_ne!(boot(node)?, before);
     let kept = running.run(
@@ -144,7 +144,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     faults::needs_of_etcd(&running, node)?;
     faults::machine(&running, node)?;
 
-    let stopped = running.inject(node, Fault::Stop)?;
+    running.inject(node, Fault::Stop)?;
     assert_eq!(
         running.boot_identity(node)?,
         None,
@@ -157,7 +157,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
             .contains("Power down")
     );
     let mut heard: Vec<&str> = Vec::new();
-    patiently(|| {
+    eventually(|| {
         heard.extend(std::iter::from_fn(|| Some(changes.try_recv().ok()?.change)));
         // libvirt starts a machine paused and resumes it.
         heard.retain(|change| *change != "resumed");
@@ -172,23 +172,16 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     drop(running);
 
     let then = SNAPSHOT.parse()?;
-    let memory = own_cluster::within(&state, &plan, image, |cluster| {
-        goes_on(cluster).boxed_local()
-    })?;
+    let memory = save_on_a_thread(&paths, &plan, image)?;
     Snapshot::put_back(&paths, &then, &Events::none())?;
     let running = Running::start(state.path(), &plan, image)?;
-    let begun = Instant::now();
     assert!(running.boot(balancer)?);
-    let back = begun.elapsed();
     assert_eq!(running.run(balancer, MEMORY)?, memory);
     drop(running);
 
-    let took = state.down(&plan)?;
+    state.down(&plan)?;
     Snapshot::remove(&paths, &then)?;
-    state.nothing_is_left()?;
-    Ok(format!(
-        "{accelerator}: one answered after {booted:.1?}, both after {both:.1?}; cut {cut:.0?} + {healed:.1?}; shut down {stopped:.1?}; back from a snapshot after {back:.1?}; down took {took:.1?}"
-    ))
+    state.nothing_is_left()
 }
 
 /// The snapshot's name.
@@ -197,11 +190,33 @@ const SNAPSHOT: &str = "then";
 /// Prints state that exists only in a machine's memory.
 const MEMORY: &str = "cat /proc/sys/kernel/random/boot_id /run/proof";
 
+/// A thread that enters a lab's network namespace stays there.
+fn save_on_a_thread(paths: &LabPaths, plan: &Plan, image: &NodeImage) -> Result<String> {
+    let enter_and_save = || -> Result<String> {
+        let lab = Arc::new(Lab::enter(paths, plan, &Events::none())?);
+        let runtime = lab.runtime()?;
+        lab.enter_network()?;
+        let site = Site::open(plan.clone(), lab, image.parts.clone(), Events::none());
+        let memory = runtime.block_on(async { save(&site.await?).await });
+        // A libvirt call that hangs must not keep the scenario from ending.
+        runtime.shutdown_background();
+        memory
+    };
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().stack_size(Lab::STACK);
+        let thread = thread.spawn_scoped(scope, || {
+            enter_and_save().map_err(|error| error.to_string())
+        })?;
+        Ok(thread
+            .join()
+            .map_err(|_| "an assertion failed, see above")??)
+    })
+}
+
 /// Snapshots the only running machine, which must resume with the current time. Returns the state in its memory.
-async fn goes_on(cluster: &Cluster) -> Seen {
-    let site = &cluster.site;
+async fn save(site: &Site) -> Result<String> {
     let balancer = site.plan.load_balancers().next().ok_or("no such node")?;
-    let machine = cluster.node(balancer.name.as_str())?;
+    let machine = site.node(&balancer.name).ok_or("no such node")?;
     // Simulate a clock that was stopped for a day.
     let script = "echo then >/run/proof; date --set='1 day ago' >/dev/null";
     machine.script(script).run().await?;
@@ -216,42 +231,4 @@ async fn goes_on(cluster: &Cluster) -> Seen {
     let after = machine.script(MEMORY).run().await?;
     expect(after == memory, format!("{memory:?} became {after:?}"))?;
     Ok(memory)
-}
-
-/// The timeout for a new cluster's node to be Ready. It took 189 s, emulated on two cores.
-const INITIALISED: Duration = Duration::from_secs(600);
-
-/// The timeout for the API to serve its data after a restart. It took 65 s, emulated on two cores.
-const SERVES: Duration = Duration::from_secs(360);
-
-/// Unmodified kubeadm creates a control plane on a virtual machine, which comes back with its data after a power cut.
-pub fn a_control_plane_loses_power(image: &NodeImage) -> Seen {
-    let plan = planned_control_plane("kappa")?;
-    own_cluster::run(&plan, image, |cluster| control_plane(cluster).boxed_local())
-}
-
-async fn control_plane(cluster: &Cluster) -> Seen {
-    let mut nodes = cluster.site.plan.control_plane();
-    let node = &nodes.next().ok_or("no such node")?.name;
-    let begun = Instant::now();
-    // Stop once the node is Ready. The rest of `up` waits for CoreDNS, which takes as long again and tests nothing
-    // about virtual machines.
-    let ready = tokio::select! {
-        up = cluster.up() => up.map(|_| begun.elapsed())?,
-        ready = cluster.until_ready(node, true, INITIALISED) => ready?,
-    };
-    cluster.note("kept").await?;
-    cluster.cut(node).await?;
-    let begun = Instant::now();
-    cluster.start(node).await?;
-    cluster.until_noted("kept", SERVES).await?;
-    let serves = begun.elapsed();
-    cluster.until_kubelet_lives(node, SERVES).await?;
-    cluster.until_ready(node, true, SERVES).await?;
-    let again = begun.elapsed();
-    let accelerator = cluster.site.provider.accelerator(node).await?;
-    let accelerator = accelerator.ok_or("a machine without processors")?;
-    Ok(format!(
-        "{accelerator}: Ready after {ready:.0?}; after a power cut its data after {serves:.0?}, Ready after {again:.0?}"
-    ))
 }

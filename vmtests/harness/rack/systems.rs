@@ -8,8 +8,8 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent::store::{Mirrors, Sha256};
 
 use super::FILES;
-use crate::harness::lab::Result;
-use crate::harness::process::says;
+use crate::harness::check::Result;
+use crate::harness::process::succeeds;
 use crate::harness::third_party::CACHE;
 
 /// The definition of a server's root filesystem.
@@ -65,6 +65,13 @@ pub const NFS_SERVER: System = System {
     script: "",
 };
 
+/// Debian 13 with apt, and without a repository.
+pub const WITH_BARE_APT: System = System {
+    suite: "trixie",
+    more: "apt",
+    script: "rm -f etc/apt/sources.list etc/apt/sources.list.d/*; mkdir -p var/cache/apt var/lib/apt/lists",
+};
+
 /// The Debian release before the one in the node image.
 pub const OLDER_DEBIAN: System = System {
     suite: "bookworm",
@@ -74,7 +81,7 @@ pub const OLDER_DEBIAN: System = System {
 
 /// Debian 13 with the Ubuntu 26.04 components that matter to regent: the Rust coreutils and `sudo`, and
 /// systemd-resolved. These are Debian's builds, which are older than Ubuntu's.
-pub const UBUNTU_S_PROGRAMS: System = System {
+pub const LIKE_UBUNTU: System = System {
     suite: "trixie",
     more: "rust-coreutils sudo-rs systemd-resolved",
     script: "
@@ -113,9 +120,9 @@ impl System {
         let mirror = mirrors.bases().next().ok_or("no mirror")?;
         let mut install = Command::new(format!("{FILES}/install"));
         install.args([tree.as_str(), self.suite, mirror, self.more]);
-        says(install)?;
+        succeeds(install)?;
         let mut then = Command::new("sh");
         then.args(["-euc", self.script]).current_dir(tree);
-        says(then).map(drop)
+        succeeds(then).map(drop)
     }
 }

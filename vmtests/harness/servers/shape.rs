@@ -6,7 +6,7 @@ use std::fs;
 use camino::Utf8PathBuf;
 
 use super::Servers;
-use crate::harness::lab::Result;
+use crate::harness::check::Result;
 use crate::harness::rack::Server;
 
 /// Prints the state that regent must leave unchanged on a server: files, addresses, routes, firewall rules, network
@@ -27,14 +27,17 @@ ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(|dbus)|<defunct>' /t
 
 impl Servers {
     /// Records the servers' current state as the reference for `are_as_before`.
-    pub fn remember(&mut self) -> Result {
-        let mut all = self.all.iter();
-        all.try_for_each(|server| self.remember_one(server))
+    pub fn remember(&self) -> Result {
+        self.all
+            .iter()
+            .try_for_each(|server| self.remember_one(server))
     }
 
     pub(super) fn remember_one(&self, server: &Server) -> Result {
-        let shape = self.rack.on(server, SHAPE)?;
-        Ok(fs::write(self.shape_file(server), shape)?)
+        Ok(fs::write(
+            self.shape_file(server),
+            self.rack.on(server, SHAPE)?,
+        )?)
     }
 
     fn shape_file(&self, server: &Server) -> Utf8PathBuf {
@@ -43,12 +46,12 @@ impl Servers {
 
     /// Fails if a server differs from its recorded state.
     pub fn are_as_before(&self) -> Result {
-        (0..self.all.len()).try_for_each(|server| self.is_as_before(server))
+        (1..=self.all.len()).try_for_each(|server| self.is_as_before(server))
     }
 
-    /// Fails if the server with this index differs from its recorded state.
+    /// Fails if the server with this number differs from its recorded state.
     pub fn is_as_before(&self, server: usize) -> Result {
-        let server = &self.all[server];
+        let server = self.server(server);
         let before = fs::read_to_string(self.shape_file(server))?;
         let now = self.rack.on(server, SHAPE)?;
         let (gone, new) = (only_in(&before, &now), only_in(&now, &before));

@@ -7,16 +7,17 @@ use camino::Utf8PathBuf;
 use regent::config::{ClusterSpec, Driver, PodNetwork};
 use regent::event::Events;
 use regent::plan::derive::{self, ReferencedFiles};
-use regent::store::image::{self, NodeImage};
+use regent::store::image;
 use regent_testing::registry::Options;
 
 use super::Servers;
-use crate::harness::lab::Result;
+use crate::harness::check::Result;
 use crate::harness::mirror::{self, MirrorFiles};
-use crate::harness::place;
+use crate::harness::store;
 
-/// The release of Kubernetes for scenarios that upgrade nothing. It is the only one that CI installs.
+/// The release of Kubernetes for scenarios that upgrade nothing, and the one from which others upgrade to it.
 pub const VERSION: &str = "1.34.3";
+pub const OLDER_VERSION: &str = "1.33.4";
 
 /// An image in the rack's registry, with `sh`, `wget`, `nslookup` and `httpd`.
 pub const BUSYBOX: &str = "registry.rack.example/busybox:rack";
@@ -40,23 +41,22 @@ pub(super) struct Release {
 }
 
 impl Servers {
-    /// Starts the registry, with BusyBox and Flannel. Host nodes on the servers that exist now can pull from it.
-    pub fn with_a_registry(self, image: &NodeImage) -> Result<Self> {
-        for server in &self.all {
-            self.rack.on(server, FINDS_THE_REGISTRY)?;
-        }
-        self.with_a_mirror(image, &[])
+    /// Like `with_mirror`. Host nodes on the servers that exist now can also pull from the registry.
+    pub fn with_registry(self, versions: &[&str]) -> Result<Self> {
+        self.workspace
+            .once("registry", || self.on_all(FINDS_THE_REGISTRY))?;
+        self.with_mirror(versions)
     }
 
-    /// Starts the registry, and mirrors these releases of Kubernetes. regent then takes everything from the mirror, and
-    /// a new cluster has the first release.
-    pub fn with_a_mirror(mut self, image: &NodeImage, versions: &[&str]) -> Result<Self> {
+    /// Starts the registry, with BusyBox and Flannel, and mirrors these releases of Kubernetes. With a release, regent takes
+    /// everything from the mirror.
+    pub fn with_mirror(mut self, versions: &[&str]) -> Result<Self> {
         let mut spec = ClusterSpec::new("rack".parse()?);
         (spec.network.cni, spec.addons.storage) = (PodNetwork::Flannel, true);
         let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
-        let addons = image::realise_addons(&place::directories().1, &plan, &Events::none())?;
+        let addons = image::realise_addons(&store::path(), &plan, &Events::none())?;
 
-        let files = MirrorFiles::open(image)?;
+        let files = MirrorFiles::open()?;
         let registry = files.registry(Options {
             namespace: Some(self.rack.network()?),
             address: Ipv4Addr::UNSPECIFIED,
@@ -79,9 +79,6 @@ impl Servers {
             if !link.is_symlink() {
                 symlink(files.downloads().join(site), link)?;
             }
-        }
-        if let Some(version) = versions.first() {
-            self.keys.push_str(&format!("kubernetes: {version}\n"));
         }
         self.registry = Some(registry);
         Ok(self)

@@ -1,25 +1,13 @@
 //! The whole life of an existing cluster, from adoption to an upgrade without regent.
 
-use std::fs;
-use std::time::Instant;
-
-use regent::store::image::NodeImage;
-
-use super::adopted::{has_two_more, reach_services};
-use super::{has_nodes, is_adopted, is_of, is_unchanged};
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::says;
-use crate::harness::program::{PODS, ROLLOUT, note};
-use crate::harness::servers::Servers;
-use crate::scenarios::expect;
-use crate::scenarios::migration::{none_failed, up_amid_clients};
+use super::faults::faults_inside_end_by_themselves;
+use super::{PROCESSES, add_two_more, adopt, is_of, reach_services, remove_the_first, under_load};
+use crate::harness::prelude::*;
+use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
+use crate::harness::verdicts::no_request_failed;
 
 /// The cluster's first release, the one that regent upgrades it to, and the one that kubeadm upgrades it to.
 const RELEASES: [&str; 3] = ["1.32.3", "1.33.4", "1.34.3"];
-
-/// The control-plane nodes after the first one has been replaced.
-const LATER_NODES: [&str; 3] = ["server2", "server3", "server4"];
 
 /// Succeeds on a node as kubeadm's guide describes it, which also has its peer's audit policy.
 const IS_ORDINARY: &str = "
@@ -30,127 +18,155 @@ grep audit-policy-file /etc/kubernetes/manifests/kube-apiserver.yaml
 test -s /etc/kubernetes/audit.yaml
 test ! -e /etc/systemd/system/regent-node.service";
 
-type Stage = (&'static str, fn(&Servers) -> Seen);
+/// Adds a flag to the scheduler's static pod by hand.
+const BY_HAND: &str = "
+sed -i '/- kube-scheduler$/a\\    - --profiling=false' /etc/kubernetes/manifests/kube-scheduler.yaml
+export KUBECONFIG=/etc/kubernetes/admin.conf
+until kubectl --namespace kube-system get pod kube-scheduler-server1 --output yaml | grep -q -e --profiling=false; do sleep 0.2; done
+kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kube-scheduler-server1
+";
 
-/// An edit of `cluster.yaml` is a stage of its own, so that a resumed run does not repeat it.
-const STAGES: [Stage; 13] = [
-    ("shop", |servers| quiet(servers.deploys_the_shop())),
-    ("adopt", adopt),
-    ("add-servers", |servers| quiet(has_two_more(servers))),
-    ("migrate", migrate),
-    ("lose-first", lose_first),
-    ("replace-first", replace_first),
-    ("next-release", |servers| {
-        quiet(servers.edit(RELEASES[0], RELEASES[1]))
-    }),
-    ("upgrade", upgrade),
-    ("upgraded", |servers| quiet(runs(servers, RELEASES[1]))),
-    ("kubeadm-server2", |servers| by_hand(servers, 1, "apply")),
-    ("kubeadm-server3", |servers| by_hand(servers, 2, "node")),
-    ("kubeadm-server4", |servers| by_hand(servers, 3, "node")),
-    ("take-back", take_back),
-];
+/// Sets variables for every login, as an owner might: a proxy that reaches no node, and an etcdctl endpoint.
+const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_proxy=http://127.0.0.1:9 \
+    ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 >/etc/environment";
 
-/// A one-node cluster with an application is adopted and gets two more control-plane nodes, with no failed request and
-/// no restarted pod. It loses its first node, which is replaced. regent upgrades it, plain kubeadm upgrades it once
-/// more, and `adopt` takes it back.
-pub fn an_existing_cluster_is_migrated_and_upgraded(image: &NodeImage) -> Seen {
-    let servers = Servers::for_kubeadm(image, &RELEASES, 4, 1)?.begin_by(&["init"])?;
-    let mut seen = Vec::new();
-    for (name, stage) in STAGES {
-        seen.push(servers.stage(name, || stage(&servers))?);
-    }
-    servers.end()?;
-    seen.retain(|summary| !summary.is_empty());
-    Ok(seen.join("; "))
+/// Sets `TAR_OPTIONS` for every login on a new server. If regent inherited it, the node's files would be unpacked without
+/// the binaries.
+const OWN_TAR: &str = "echo TAR_OPTIONS=--exclude=bin >/etc/environment";
+
+/// One node without an endpoint, with an application that has a volume and a disruption budget.
+pub fn kubeadm_creates_a_cluster_with_a_shop(workspace: &Workspace) -> Result<Servers> {
+    Servers::for_kubeadm(workspace, &RELEASES, 1, 4)?.set_up(|servers| {
+        servers.init(&[])?;
+        servers.on(1, &format!("{BY_HAND}\n{OWN_VARIABLES}"))?;
+        servers.on(3, OWN_TAR)?;
+        servers.deploy_the_shop()
+    })
 }
 
-fn quiet(result: Result) -> Seen {
-    result.map(|()| String::new())
+/// A comment in `cluster.yaml` names the manual flag, which new nodes copy from their peers.
+pub fn an_existing_cluster_is_adopted(servers: &Servers) -> Result {
+    adopt(servers, FIRST)?;
+    contains_all(
+        servers.text()?,
+        &[
+            "#   - kube-scheduler: the flag --profiling",
+            "#   - apiServer.extraVolumes\n#\n",
+        ],
+    )?;
+    servers.is_unchanged()?;
+    servers.refuses(
+        "verify --during true",
+        USAGE,
+        &["--i-know-this-is kubernetes"],
+    )?;
+    servers.store("adopted")
 }
 
-fn adopt(servers: &Servers) -> Seen {
-    is_adopted(servers, &servers.addresses().0[0])?;
-    is_unchanged(servers)?;
-    quiet(keep(servers, "adopted"))
+/// A single-member etcd works with its peer port blocked. `up` must report that before it puts anything on the new servers.
+pub fn a_closed_peer_port_stops_the_migration(servers: &Servers) -> Result {
+    let rule = |verb| {
+        servers.on(
+            1,
+            &format!("iptables {verb} INPUT -i eth0 -p tcp --dport 2380 -j DROP"),
+        )
+    };
+    add_two_more(servers)?;
+    rule("--insert")?;
+    let refusal = servers.refuses("up", LACKING, &[]);
+    rule("--delete")?;
+    let refusal = refusal?;
+    expect(refusal.matches("on port 2380").count() == 2, refusal)?;
+    servers.on(2, "test ! -e /var/lib/regent-node").map(drop)
 }
 
-/// Stores a ConfigMap that must outlive all later stages.
-fn keep(servers: &Servers, name: &str) -> Result {
-    note(name, |args| says(servers.command(args)?))
-}
-
-fn migrate(servers: &Servers) -> Seen {
-    let before = says(servers.command(&PODS)?)?;
-    let up = || up_amid_clients(servers.directory()?, |args| servers.command(args));
-    let ((clients, took), visits) = servers.while_shopping(0, up)?;
-    let requests = none_failed(&clients, 0)?;
-    let now = says(servers.command(&PODS)?)?;
-    expect(now == before, format!("the pods {before}, not {now}"))?;
-    has_nodes(servers, "node/server1\nnode/server2\nnode/server3\n")?;
-    for server in [1, 2] {
+/// No request to the API or the application fails, and no pod restarts.
+pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
+    let pods = servers.run(PODS)?;
+    let verdict =
+        servers.while_shopping(1, || servers.keeps_serving(&under_load(servers, "up")?))?;
+    expect(verdict["verdict"] != "fail", &verdict["reasons"])?;
+    no_request_failed(&verdict, 0)?;
+    equal(servers.run(PODS)?, pods)?;
+    servers.store("migrated")?;
+    for server in [2, 3] {
         servers.on(server, IS_ORDINARY)?;
-        servers.shop_answers_at(server)?;
     }
-    keep(servers, "migrated")?;
-    Ok(format!(
-        "highly available in {took:.1?}, and none of {requests} API requests and {visits} of the application failed"
-    ))
+    runs(servers, RELEASES[0], [1, 2, 3])
 }
 
-fn lose_first(servers: &Servers) -> Seen {
-    let (addresses, _) = servers.addresses();
-    let (first, third, fourth) = (&addresses[0], &addresses[2], &addresses[3]);
-    servers.lose(0)?;
-    keep(servers, "lost")?;
-    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
-    quiet(servers.edit(&format!("{third}]"), &format!("{third}, {fourth}]")))
+pub fn the_adopted_node_is_protected(servers: &Servers) -> Result {
+    servers.refuses("down", FAILED, &["this would remove server2, server3 from"])?;
+    servers.refuses("replace server1", FAILED, &["this is an adopted node"])?;
+    servers
+        .refuses(
+            "node stop server1",
+            FAILED,
+            &["regent could not start again"],
+        )
+        .map(drop)
 }
 
-fn replace_first(servers: &Servers) -> Seen {
-    let begun = Instant::now();
+/// One node is adopted, and regent has created two. All API servers need a volume that `cluster.yaml` cannot express.
+pub fn an_existing_cluster_is_upgraded_under_load(servers: &Servers) -> Result {
+    servers.edit(RELEASES[0], RELEASES[1])?;
+    servers.passes(&under_load(servers, "up")?)?;
+    contains(
+        servers.run("kubectl -n kube-system exec daemonset/kube-proxy -- kube-proxy --version")?,
+        RELEASES[1],
+    )?;
+    runs(servers, RELEASES[1], [1, 2, 3])
+}
+
+pub fn faults_on_the_adopted_node_end_by_themselves(servers: &Servers) -> Result {
+    faults_inside_end_by_themselves(servers, "server1")?;
+    servers.is_healthy()
+}
+
+pub fn the_lost_first_node_is_replaced(servers: &Servers) -> Result {
+    servers.workspace().once("lose-first", || servers.lose(1))?;
+    servers.store("lost")?;
+    remove_the_first(servers)?;
+    servers.edit(&format!("{THIRD}]"), &format!("{THIRD}, {FOURTH}]"))?;
     servers.run("up --lost server1")?;
-    let took = begun.elapsed();
-    has_nodes(servers, "node/server2\nnode/server3\nnode/server4\n")?;
-    servers.on(3, IS_ORDINARY)?;
-    runs(servers, RELEASES[0])?;
-    Ok(format!("the first node replaced in {took:.1?}"))
+    servers.on(4, IS_ORDINARY)?;
+    servers.has_stored("lost")?;
+    runs(servers, RELEASES[1], [2, 3, 4])
 }
 
-fn upgrade(servers: &Servers) -> Seen {
-    let begun = Instant::now();
-    servers.run("up")?;
-    Ok(format!("{} in {:.1?}", RELEASES[1], begun.elapsed()))
-}
-
-fn by_hand(servers: &Servers, server: usize, verb: &str) -> Seen {
-    quiet(servers.upgrades_by_hand(server, RELEASES[2], verb))
+pub fn plain_kubeadm_upgrades_regents_nodes(servers: &Servers) -> Result {
+    let verbs = [(2, "apply"), (3, "node"), (4, "node")];
+    verbs
+        .into_iter()
+        .try_for_each(|(server, verb)| servers.upgrade_by_hand(server, RELEASES[2], verb))
 }
 
 /// kubeadm has replaced CoreDNS's Deployment, so `up` may spread its pods again. It must leave the control plane alone.
-fn take_back(servers: &Servers) -> Seen {
-    const PROCESSES: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
-    let processes = || -> Result<Vec<_>> { (1..4).map(|it| servers.on(it, PROCESSES)).collect() };
-    let (before, through) = (processes()?, &servers.addresses().0[1]);
-    let adopt = format!("adopt --ssh {through}");
+pub fn adopt_takes_the_upgraded_cluster_back(servers: &Servers) -> Result {
+    let processes = || {
+        (2..=4)
+            .map(|server| servers.on(server, PROCESSES))
+            .collect::<Result<Vec<_>>>()
+    };
+    let (before, adopt) = (processes()?, format!("adopt --ssh {SECOND}"));
     servers.run(&adopt)?;
     servers.run("up")?;
-    let found = servers.run(&adopt)?;
-    expect(found.contains("cluster.yaml; nothing to do"), found)?;
-    let now = processes()?;
-    expect(now == before, format!("processes {before:?}, not {now:?}"))?;
-    let file = fs::read_to_string(servers.cluster_file()?)?;
-    expect(file.contains(RELEASES[2]), file)?;
-    runs(servers, RELEASES[2])?;
-    Ok(format!("{} by kubeadm, and adopted again", RELEASES[2]))
+    contains(servers.run(&adopt)?, "cluster.yaml; nothing to do")?;
+    equal(processes()?, before)?;
+    contains(servers.text()?, RELEASES[2])?;
+    runs(servers, RELEASES[2], [2, 3, 4])
 }
 
-/// Checks the cluster's release, its data and its application, and that regent has nothing to do.
-fn runs(servers: &Servers, release: &str) -> Result {
-    is_of(servers, release.parse()?)?;
-    servers.run("kubectl get configmap adopted migrated lost")?;
-    says(servers.command(&ROLLOUT)?)?;
-    (1..4).try_for_each(|server| servers.shop_answers_at(server))?;
-    reach_services(servers, &LATER_NODES)?;
-    is_unchanged(servers)
+/// Checks the cluster's release and nodes, its data and its application, and that regent has nothing to do.
+fn runs(servers: &Servers, release: &str, nodes: [usize; 3]) -> Result {
+    let names = nodes.map(|number| format!("server{number}"));
+    servers.has_nodes(&names.join(" "))?;
+    is_of(servers, release)?;
+    servers.has_stored("adopted migrated")?;
+    servers.run(ROLLOUT)?;
+    nodes
+        .into_iter()
+        .try_for_each(|server| servers.shop_answers_at(server))?;
+    reach_services(servers, &names.each_ref().map(String::as_str))?;
+    servers.is_unchanged()
 }

@@ -1,21 +1,12 @@
 //! Servers become ordinary nodes, and get their earlier state back.
 
-use std::fs;
-
-use regent::store::image::NodeImage;
-
-use crate::harness::cluster::Seen;
+use super::{describe, enable_backups};
 use crate::harness::images::Images;
-use crate::harness::lab::Result;
-use crate::harness::process::{finish, killed, refuses, said, says};
-use crate::harness::program::LACKING;
+use crate::harness::prelude::*;
 use crate::harness::rack::systems::{DEBIAN, WITH_CONTAINERD};
-use crate::harness::rack::{LAN_NAME, LAN_PAGE, NETWORK, address};
-use crate::harness::servers::Servers;
-use crate::scenarios::{expect, patiently};
-
-/// The endpoint's name in the LAN's DNS.
-const ENDPOINT: &str = "api.rack.example";
+use crate::harness::rack::{LAN_PAGE, NETWORK};
+use crate::harness::seed;
+use crate::harness::servers::{ENDPOINT, ENDPOINT_NAME, FIRST, SECOND, Servers, THIRD};
 
 /// What a company sets on its servers: a CA, a name, and a proxy. The only way to `behind-proxy.example` leads through
 /// the proxy, for which the rack's registry stands in. There is also a directory with data.
@@ -64,147 +55,117 @@ spec:
   ports: [{port: 8080, nodePort: 30080}]
 ";
 
-/// Three servers become a cluster: one without containerd, one whose containerd suits and has a container, and one with
-/// Debian's default configuration. `down` then restores each.
-pub fn host_nodes_become_a_cluster(image: &NodeImage) -> Seen {
-    let systems = [&DEBIAN, &WITH_CONTAINERD, &WITH_CONTAINERD];
-    let mut servers = Servers::of(&systems)?.with_a_registry(image)?;
-    if !servers.cluster_file()?.exists() {
-        servers.on(0, BELONGS_TO_A_COMPANY)?;
-        servers.configure_containerd(1)?;
-        servers.on(1, HAS_A_CONTAINER)?;
-        servers.on(1, "ip address add 198.18.0.122/24 dev eth0")?;
-        servers.remember()?;
-    }
-    let containerd = servers.stage("described", || {
-        describe(&servers, image)?;
-        a_busy_containerd_is_refused(&servers)?;
-        servers.on(1, CONTAINERD)
-    })?;
-    let summary = servers.stage("up", || up(&servers))?;
-    servers.stage("checked", || {
-        super::is_unchanged(&servers)?;
-        servers.deploys(WEB)?;
-        case_server_disk(&servers)?;
-        case_pod_egress(&servers)?;
-        case_image_gc(&servers)?;
-        case_host_trust(&servers)?;
-        node_ports_answer_on_every_address(&servers)?;
-        the_load_balancer_fails_over(&servers)?;
-        backups_are_added(&servers)?;
-        Ok(String::new())
-    })?;
-    servers.stage("removed", || {
-        servers.run("down")?;
-        let now = servers.on(1, CONTAINERD)?;
-        expect(now == containerd, format!("{containerd}, then {now}"))?;
-        // A backup is the user's data.
-        servers.on(0, "ls /var/lib/regent/backups/*.age")?;
-        (0..3).try_for_each(|server| {
-            servers
-                .on(server, "rm -rf /var/lib/regent/backups")
-                .map(drop)
-        })?;
-        servers.are_as_before().map(|()| String::new())
-    })?;
-    servers.stage("named", || {
-        case_endpoint_dns(&servers).map(|()| String::new())
-    })?;
-    servers.run("down")?;
-    servers.are_as_before()?;
-    servers.end()?;
-    Ok(summary)
-}
-
-/// Writes `cluster.yaml` with `init --ssh`, and adds an image archive.
-fn describe(servers: &Servers, image: &NodeImage) -> Result {
-    let (addresses, endpoint) = servers.addresses();
-    servers.run(&format!(
-        "init --force --ssh {} --endpoint {endpoint}",
-        addresses.join(" ")
-    ))?;
-    let archive = Images::new(image, servers.directory()?)?.write("example.org/own:1", "1", 0)?;
-    servers.edit(
-        "install: host\n",
-        &format!("install: host\nimages: [{archive}]\n"),
-    )
+/// One has no containerd, one a containerd that suits and has a container, and one Debian's default configuration.
+pub fn three_servers_belong_to_a_company(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN, &WITH_CONTAINERD, &WITH_CONTAINERD])?
+        .with_registry(&[])?
+        .set_up(|servers| {
+            servers.on(1, BELONGS_TO_A_COMPANY)?;
+            servers.configure_containerd(2)?;
+            servers.on(
+                2,
+                &format!("{HAS_A_CONTAINER}; ip address add 198.18.0.122/24 dev eth0"),
+            )?;
+            servers.put("containerd", servers.on(2, CONTAINERD)?)?;
+            servers.remember()?;
+            servers.run(&format!(
+                "init --ssh {FIRST} {SECOND} {THIRD} --endpoint {ENDPOINT}"
+            ))?;
+            let archive = Images::new(servers.directory())?.write("example.org/own:1", "1", 0)?;
+            servers.edit(
+                "install: host\n",
+                &format!("install: host\nimages: [{archive}]\n"),
+            )
+        })
 }
 
 /// regent adjusts only a containerd without containers. The refusal comes before any change, and has the fix.
-fn a_busy_containerd_is_refused(servers: &Servers) -> Result {
-    servers.on(2, HAS_A_CONTAINER)?;
-    let refused = refuses(servers.command(&["up"])?, LACKING)?;
-    let words = ["containers of its own", "SystemdCgroup = true"];
-    expect(words.iter().all(|word| refused.contains(word)), refused)?;
+pub fn a_busy_containerd_is_refused(servers: &Servers) -> Result {
+    servers.on(3, HAS_A_CONTAINER)?;
+    servers.refuses(
+        "up",
+        LACKING,
+        &["containers of its own", "SystemdCgroup = true"],
+    )?;
     servers.on(
-        2,
+        3,
         "ctr --namespace own containers delete own; ctr namespaces remove own",
     )?;
     servers.are_as_before()
 }
 
-/// Runs `up`, and checks that each part of the store crosses the link to the servers once.
-fn up(servers: &Servers) -> Result<String> {
-    let up = finish(servers.command(&["up"])?)?;
-    let told = said(&up);
-    expect(up.status.success(), told.as_str())?;
-    let sent = told
+/// Each part of the store crosses the link to the servers once.
+pub fn host_nodes_become_a_cluster(servers: &Servers) -> Result {
+    let output = servers.run_verbosely("up")?;
+    let sent: Vec<_> = output
         .lines()
-        .filter_map(|line| line.split_once(": sending "));
-    let mut sent: Vec<_> = sent.map(|(_, part)| part).collect();
-    let count = sent.len();
-    sent.sort_unstable();
-    sent.dedup();
-    expect(sent.len() == count, told.as_str())?;
-    Ok(format!("{count} parts were sent once each"))
+        .filter_map(|line| Some(line.split_once(": sending ")?.1))
+        .collect();
+    expect(
+        !sent.is_empty() && sent.len() == std::collections::BTreeSet::from_iter(&sent).len(),
+        &output,
+    )?;
+    servers.is_unchanged()?;
+    servers.deploy(WEB)
 }
 
-/// A node is its server: it has the server's name and disks, and an administrator finds what kubeadm's guide describes.
-fn case_server_disk(servers: &Servers) -> Result {
-    let page = servers.run("kubectl exec deploy/app -- cat /data/index.html")?;
-    expect(page == "from-the-server\n", page)?;
-    let nodes = servers.run("kubectl get nodes --output name")?;
-    expect(nodes == "node/server1\nnode/server2\nnode/server3\n", nodes)?;
-    let found = servers.on(
-        0,
+/// It has the server's name and disks, and an administrator finds what kubeadm's guide describes.
+pub fn a_host_node_is_its_server(servers: &Servers) -> Result {
+    equal(
+        servers.run("kubectl exec deploy/app -- cat /data/index.html")?,
+        "from-the-server\n",
+    )?;
+    servers.has_nodes("server1 server2 server3")?;
+    let found = servers.as_admin(
+        1,
         "kubeadm version; kubelet --version; crictl ps --name kube-apiserver; ls /etc/kubernetes/manifests
-        kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes; journalctl --quiet --unit kubelet | head -n 1 | grep .
+        kubectl get nodes; journalctl --quiet --unit kubelet | head -n 1 | grep .
         for unit in containerd kubelet pod-routes regent-haproxy regent-keepalived; do systemctl is-enabled $unit; done
         systemctl show --property DropInPaths --property NeedDaemonReload kubelet; if command -v etcdctl; then exit 1; fi",
     )?;
-    let words = ["Running", "10-kubeadm.conf", "NeedDaemonReload=no"];
-    expect(words.iter().all(|word| found.contains(word)), found)
+    contains_all(
+        found,
+        &["Running", "10-kubeadm.conf", "NeedDaemonReload=no"],
+    )
 }
 
-/// The LAN has no route to pods, so only masqueraded traffic gets an answer.
-fn case_pod_egress(servers: &Servers) -> Result {
-    patiently(|| {
-        let page = servers.run(&format!(
-            "kubectl exec deploy/app -- wget -qT 5 -O - {LAN_PAGE}"
-        ))?;
-        expect(page.trim() == "lan", format!("{LAN_NAME}: {page}"))
+/// The LAN has no route to pods, so only masqueraded traffic gets an answer. In the other direction, a NodePort answers on
+/// the second server's second address, although the pod is on the first.
+pub fn pods_and_the_lan_reach_each_other(servers: &Servers) -> Result {
+    eventually(|| {
+        equal(
+            servers.run(&format!(
+                "kubectl exec deploy/app -- wget -qT 5 -O - {LAN_PAGE}"
+            ))?,
+            "lan\n",
+        )
+    })?;
+    eventually(|| {
+        equal(
+            servers.shell("curl --noproxy '*' -sSm 5 http://198.18.0.122:30080/")?,
+            "from-the-server\n",
+        )
     })
 }
 
 /// The kubelet has Kubernetes' defaults, and its garbage collection spares the images that no registry has.
-fn case_image_gc(servers: &Servers) -> Result {
+pub fn image_collection_spares_regents_images(servers: &Servers) -> Result {
     let config = servers.run("kubectl get --raw /api/v1/nodes/server1/proxy/configz")?;
-    let defaults = [
-        r#""imageGCHighThresholdPercent":85"#,
-        r#""nodefs.available":"10%""#,
-    ];
-    expect(defaults.iter().all(|it| config.contains(it)), config)?;
-    for server in 0..3 {
-        let images = servers.on(server, "crictl images --output json")?;
-        let images: serde_json::Value = serde_json::from_str(&images)?;
-        let images = images["images"].as_array().ok_or("no images")?;
+    contains_all(
+        config,
+        &[
+            r#""imageGCHighThresholdPercent":85"#,
+            r#""nodefs.available":"10%""#,
+        ],
+    )?;
+    for server in 1..=3 {
+        let images: Value = servers.on(server, "crictl images --output json")?.parse()?;
         for name in ["kube-proxy", "kube-apiserver", "example.org/own"] {
-            let image = images
-                .iter()
-                .find(|it| it["repoTags"].to_string().contains(name));
+            let mut all = images["images"].as_array().into_iter().flatten();
+            let image = all.find(|it| it["repoTags"].to_string().contains(name));
             expect(
                 image.is_some_and(|it| it["pinned"] == true),
-                format!("{name}: {image:?}"),
+                format_args!("a pinned {name}: {image:?}"),
             )?;
         }
     }
@@ -212,111 +173,148 @@ fn case_image_gc(servers: &Servers) -> Result {
 }
 
 /// The server's CAs and names reach the API server. Its proxy has reached containerd, or the pod would have no image.
-fn case_host_trust(servers: &Servers) -> Result {
-    let seen = servers.on(
-        0,
+pub fn a_node_trusts_what_its_server_trusts(servers: &Servers) -> Result {
+    let found = servers.on(
+        1,
         r"root=/proc/$(pgrep --exact kube-apiserver)/root; cat $root/etc/ssl/certs/company.pem $root/etc/hosts
         tr '\0' '\n' </proc/$(systemctl show --property MainPID --value containerd)/environ",
     )?;
     let exempt = format!("NO_PROXY=.company.example,localhost,127.0.0.1,::1,{NETWORK},");
-    let words = ["company\n", "login.company.example", &exempt];
-    expect(words.iter().all(|word| seen.contains(word)), seen)
-}
-
-/// A second cluster, with Flannel and a worker, has a name as its endpoint. Two more addresses of its control-plane
-/// server stand in for an external load balancer that moves.
-fn case_endpoint_dns(servers: &Servers) -> Result {
-    let (nodes, old, new) = (servers.addresses().0, address(111), address(121));
-    let change = |verb: &str, address: &str| {
-        servers.on(0, &format!("ip address {verb} {address}/32 dev eth0"))
-    };
-    let file = format!(
-        "apiVersion: regent/v1\nname: named\ninstall: host\nnetwork: {{cidr: {NETWORK}, cni: flannel}}\n\
-         controlPlane: {{machines: [{}]}}\nworkers: {{machines: [{}]}}\n\
-         loadBalancer: {{external: {old}, name: {ENDPOINT}}}\n",
-        nodes[0], nodes[2]
-    );
-    fs::write(servers.cluster_file()?, file)?;
-    change("replace", &old)?;
-    servers.resolves(ENDPOINT, &old)?;
-    servers.run("up")?;
-    let images = servers.on(2, "ctr --namespace k8s.io images list --quiet")?;
-    expect(
-        images.contains("flannel") && !images.contains("etcd"),
-        images,
-    )?;
-
-    change("replace", &new)?;
-    servers.resolves(ENDPOINT, &new)?;
-    change("delete", &old)?;
-    let ask =
-        "kubectl --kubeconfig /etc/kubernetes/kubelet.conf --request-timeout 10s get node server3";
-    let answer = servers.on(2, ask)?;
-    change("delete", &new)?;
-    expect(answer.contains("server3"), answer)
-}
-
-/// The second server has a second address, and the pod is on the first.
-fn node_ports_answer_on_every_address(servers: &Servers) -> Result {
-    patiently(|| {
-        let mut curl = servers.program("curl")?;
-        curl.args(["--noproxy", "*", "-sSm", "5", "http://198.18.0.122:30080/"]);
-        let page = says(curl)?;
-        expect(page == "from-the-server\n", page)
-    })
+    contains_all(found, &["company\n", "login.company.example", &exempt])
 }
 
 /// Stopping haproxy moves the endpoint to another server. The haproxy that two servers have of their own runs on.
-fn the_load_balancer_fails_over(servers: &Servers) -> Result {
-    let holds = format!("ip -o address show to {}", servers.addresses().1);
-    let holder = || -> Result<usize> {
-        let holder =
-            (0..3).find(|server| servers.on(*server, &holds).is_ok_and(|it| !it.is_empty()));
-        Ok(holder.ok_or("no server has the endpoint's address")?)
+pub fn the_endpoint_leaves_a_stopped_haproxy(servers: &Servers) -> Result {
+    let holds = |server: &usize| {
+        servers
+            .on(
+                *server,
+                &format!("ip -o address show to {ENDPOINT} | grep ."),
+            )
+            .is_ok()
+    };
+    let holder = || {
+        (1..=3)
+            .find(holds)
+            .ok_or("no server has the endpoint's address")
     };
     let first = holder()?;
     servers.on(
         first,
         "systemctl reload regent-haproxy regent-keepalived; systemctl stop regent-haproxy",
     )?;
-    patiently(|| expect(holder()? != first, "the address has moved"))?;
+    eventually(|| expect(holder()? != first, "another holder"))?;
     servers.run("kubectl get --raw /readyz")?;
-    servers.on(1, "systemctl is-active haproxy")?;
+    servers.on(2, "systemctl is-active haproxy")?;
     servers.run("up").map(drop)
 }
 
-/// Scheduled backups need a tool that the nodes were installed without.
-fn backups_are_added(servers: &Servers) -> Result {
-    const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
-    let file = servers.cluster_file()?;
-    let text = fs::read_to_string(&file)?;
-    if !text.contains(RECIPIENT) {
-        fs::write(file, format!("{text}backup: {{recipient: {RECIPIENT}}}\n"))?;
-    }
+/// Scheduled backups need a tool that the nodes were installed without. A backup is the user's data, so `down` keeps it.
+pub fn down_keeps_only_the_backups(servers: &Servers) -> Result {
+    enable_backups(servers)?;
     servers.run("up")?;
-    servers
-        .on(
-            0,
-            "systemctl start regent-backup; ls /var/lib/regent/backups/*.age",
-        )
-        .map(drop)
+    servers.on(
+        1,
+        "systemctl start regent-backup; ls /var/lib/regent/backups/*.age",
+    )?;
+    servers.run("down")?;
+    equal(servers.on(2, CONTAINERD)?, servers.shell("cat containerd")?)?;
+    servers.on(1, "ls /var/lib/regent/backups/*.age")?;
+    servers.on_all("rm -rf /var/lib/regent/backups")?;
+    servers.are_as_before()
 }
 
-/// The failpoints of an installation, in order.
-const STEPS: [&str; 9] = [
-    "begin",
-    "receive",
-    "tools",
-    "kernel",
-    "plugins",
-    "kubernetes",
-    "containerd",
-    "images",
-    "finish",
-];
+/// A second cluster, with Flannel and a worker, has a name as its endpoint. Two more addresses of its control-plane
+/// server stand in for an external load balancer that moves.
+pub fn a_named_endpoint_follows_dns(servers: &Servers) -> Result {
+    let (old, new) = ("198.18.0.111", "198.18.0.121");
+    let change = |verb: &str, address: &str| {
+        servers.on(1, &format!("ip address {verb} {address}/32 dev eth0"))
+    };
+    let nodes = format!("controlPlane: {{machines: [{FIRST}]}}\nworkers: {{machines: [{THIRD}]}}");
+    describe(
+        servers,
+        &format!(
+            "install: host\n{nodes}\nloadBalancer: {{external: {old}, name: {ENDPOINT_NAME}}}\n"
+        ),
+    )?;
+    servers.edit("network: {", "network: {cni: flannel, ")?;
+    change("replace", old)?;
+    servers.resolve(ENDPOINT_NAME, old)?;
+    servers.run("up")?;
+    let images = servers.on(3, "ctr --namespace k8s.io images list --quiet")?;
+    contains(&images, "flannel").and(lacks(&images, "etcd"))?;
 
-/// The administrator resets the node, replaces a binary, and gives the server the files of another cluster's node.
-const JOINS_ANOTHER_CLUSTER: &str = "
+    change("replace", new)?;
+    servers.resolve(ENDPOINT_NAME, new)?;
+    change("delete", old)?;
+    servers.on(
+        3,
+        "kubectl --kubeconfig /etc/kubernetes/kubelet.conf --request-timeout 10s get node server3",
+    )?;
+    change("delete", new)?;
+    servers.run("down")?;
+    servers.are_as_before()
+}
+
+/// The failpoints of an installation, in order: two in the middle of it, and one after each step.
+fn failpoints() -> Vec<String> {
+    let steps = [
+        "begin",
+        "receive",
+        "tools",
+        "kernel",
+        "plugins",
+        "kubernetes",
+        "containerd",
+        "images",
+        "finish",
+    ];
+    let during = [700, 2000].map(|millis| format!("start server1/during:{millis}"));
+    during
+        .into_iter()
+        .chain(steps.map(|step| format!("install {step} server1/after")))
+        .collect()
+}
+
+pub fn one_server_is_described(workspace: &Workspace) -> Result<Servers> {
+    let keys = format!(
+        "install: host\nworkers: {{count: 0}}\ncontrolPlane: {{endpoint: none, schedulable: true, machines: [{FIRST}]}}\n"
+    );
+    Servers::start(workspace, &[&DEBIAN])?.set_up(|servers| describe(servers, &keys))
+}
+
+fn down_undoes(servers: &Servers, points: &[String]) -> Result {
+    for point in points {
+        servers.dies_at("up", point)?;
+        servers.run("down")?;
+        servers
+            .are_as_before()
+            .map_err(|error| format!("after a kill at {point}: {error}"))?;
+    }
+    Ok(())
+}
+
+pub fn down_undoes_a_sample_of_killed_installations(servers: &Servers) -> Result {
+    down_undoes(servers, &seed::sample(failpoints(), 3))
+}
+
+pub fn down_undoes_every_killed_installation(servers: &Servers) -> Result {
+    down_undoes(servers, &failpoints())
+}
+
+pub fn up_finishes_an_installation_that_is_killed_at_every_step(servers: &Servers) -> Result {
+    failpoints()
+        .iter()
+        .try_for_each(|point| servers.dies_at("up", point).map(drop))?;
+    servers.run("up")?;
+    servers.is_unchanged()
+}
+
+/// `down` spares the node, and a new cluster can take the server only after `kubeadm reset`.
+pub fn a_node_in_another_cluster_is_spared(servers: &Servers) -> Result {
+    /// The administrator resets the node, replaces a binary, and gives the server the files of another cluster's node.
+    const JOINS_ANOTHER_CLUSTER: &str = "
 kubeadm reset --force
 rm /usr/bin/kubectl
 echo newer >/usr/bin/kubectl
@@ -324,63 +322,18 @@ version=--kubernetes-version=$(kubeadm version --output short)
 kubeadm init phase certs ca $version
 kubeadm init phase kubeconfig kubelet $version
 ";
+    servers.on(1, JOINS_ANOTHER_CLUSTER)?;
+    contains(servers.run_verbosely("down")?, "joined another cluster")?;
+    servers.on(1, "ls /usr/bin/kubelet /etc/kubernetes/pki/ca.key")?;
 
-/// Kills `up` after each step of an installation, and in the middle of some. `down` must then restore the server, and
-/// `up` must finish the node. Once the node has joined another cluster, `down` spares it, and a new cluster can take
-/// the server only after `kubeadm reset`.
-pub fn killed_at_every_step_of_an_installation(_: &NodeImage) -> Seen {
-    let servers = Servers::of(&[&DEBIAN])?;
-    let call = |name: &str| -> Result {
-        let file = format!(
-            "apiVersion: regent/v1\nname: {name}\ninstall: host\nnetwork: {{cidr: {NETWORK}}}\nworkers: {{count: 0}}\n\
-             controlPlane: {{endpoint: none, schedulable: true, machines: [{}]}}\n",
-            servers.addresses().0[0]
-        );
-        Ok(fs::write(servers.cluster_file()?, file)?)
-    };
-    let kill = |point: &str| -> Result {
-        let mut up = servers.command(&["up"])?;
-        up.env("REGENT_FAILPOINT", point);
-        let up = finish(up)?;
-        expect(killed(&up), format!("{point}: {}", said(&up)))
-    };
-    let after = STEPS.map(|step| format!("install {step} server1/after"));
-    let during = [700, 2000].map(|millis| format!("start server1/during:{millis}"));
-    call("first")?;
-    for point in during.iter().chain(&after) {
-        servers.stage(&point.replace('/', " "), || {
-            kill(point)?;
-            servers.run("down")?;
-            servers.are_as_before().map(|()| String::new())
-        })?;
-    }
-    servers.stage("resumed", || {
-        during
-            .iter()
-            .chain(&after)
-            .try_for_each(|point| kill(point))?;
-        servers.run("up")?;
-        super::is_unchanged(&servers).map(|()| String::new())
-    })?;
-
-    servers.stage("forgotten", || {
-        servers.on(0, JOINS_ANOTHER_CLUSTER)?;
-        let down = finish(servers.command(&["down"])?)?;
-        let is_spared = down.status.success() && said(&down).contains("joined another cluster");
-        expect(is_spared, said(&down))?;
-        servers.on(0, "ls /usr/bin/kubelet /etc/kubernetes/pki/ca.key")
-    })?;
-    call("second")?;
-    let refused = refuses(servers.command(&["up"])?, LACKING)?;
-    expect(refused.contains("host.sh uninstall"), refused)?;
-    servers.on(0, "kubeadm reset --force")?;
-    kill("install finish server1/after")?;
+    servers.edit("\nname: ", "\nname: second-")?;
+    servers.refuses("up", LACKING, &["host.sh uninstall"])?;
+    servers.on(1, "kubeadm reset --force")?;
+    servers.dies_at("up", "install finish server1/after")?;
     servers.on(
-        0,
+        1,
         "kubectl version --client; sh /var/lib/regent-node/host.sh uninstall",
     )?;
     servers.are_as_before()?;
-    servers.run("down")?;
-    servers.end()?;
-    Ok(format!("{} kills", 2 * (during.len() + after.len())))
+    servers.run("down").map(drop)
 }

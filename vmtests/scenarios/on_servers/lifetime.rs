@@ -1,77 +1,24 @@
 //! The life of a cluster that regent has installed on host nodes, until plain kubeadm resets it.
 
-use std::fs;
-use std::time::Instant;
-
-use regent::store::image::NodeImage;
-
-use super::{RECIPIENT, SETTLED, is_adopted, is_of, is_unchanged};
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::{refuses, says};
-use crate::harness::program::{FAILED, ROLLOUT, judged};
-use crate::harness::rack::NETWORK;
+use super::{SETTLED, adopt, describe, enable_backups, is_of, survives};
+use crate::harness::prelude::*;
 use crate::harness::rack::systems::DEBIAN;
-use crate::harness::servers::{BUSYBOX, Servers};
-use crate::scenarios::expect;
-use crate::scenarios::versions::newest;
+use crate::harness::servers::{BUSYBOX, FIRST, OLDER_VERSION, SECOND, Servers, VERSION};
 
-const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 const KUBELET: &str = "/var/lib/kubelet/config.yaml";
 
 /// The worker's directory in which each pod of the application writes its name.
 const DATA: &str = "/srv/app";
 
-/// Settings for `cluster.yaml`, in which `FLAG` stands for the API server's flag.
-const SETTINGS: &str = "kubeadm: {extraArgs: {apiServer: {FLAG}}, kubeletConfig: {maxPods: 77}}\n";
 const GOOD_FLAG: &str = "event-ttl: 2h";
 
-type Stage = (&'static str, fn(&Servers) -> Seen);
-
-const STAGES: [Stage; 9] = [
-    ("create", create),
-    ("settings", change_settings),
-    ("bad-flag", refuse_a_bad_flag),
-    ("backup", back_up),
-    ("power-cut", cut_power),
-    ("upgrade", upgrade),
-    ("replace", replace),
-    ("take-back", take_back),
-    ("reset", reset),
-];
-
-/// A control-plane node and a worker get new settings, a power cut, the next Kubernetes version and a replacement, and
-/// keep an application's files. kubeadm then renews the certificates and resets both nodes without regent.
-pub fn host_nodes_live_without_regent(image: &NodeImage) -> Seen {
-    let servers = Servers::of(&[&DEBIAN; 2])?.with_a_registry(image)?;
-    let mut seen = Vec::new();
-    for (name, stage) in STAGES {
-        let begun = Instant::now();
-        let timed = || stage(&servers).map(|_| format!("{name} {:.0?}", begun.elapsed()));
-        seen.push(servers.stage(name, timed)?);
-    }
-    servers.end()?;
-    Ok(seen.join(", "))
-}
-
-/// Writes `cluster.yaml` for the older or the newer of the two newest versions, with a flag or without settings.
-fn write_file(servers: &Servers, version: usize, flag: Option<&str>) -> Result {
-    let (addresses, _) = servers.addresses();
-    let (first, second, version) = (&addresses[0], &addresses[1], newest()?[version]);
-    let settings = flag.map(|flag| SETTINGS.replace("FLAG", flag));
-    let text = format!(
-        "apiVersion: regent/v1\nname: life\nkubernetes: {version}\ninstall: host\nnetwork: {{cidr: {NETWORK}}}\n\
-         controlPlane: {{machines: [{first}], endpoint: none}}\nworkers: {{machines: [{second}]}}\n\
-         backup: {{recipient: {RECIPIENT}}}\n{}",
-        settings.unwrap_or_default()
-    );
-    Ok(fs::write(servers.cluster_file()?, text)?)
-}
-
-fn create(servers: &Servers) -> Seen {
-    write_file(servers, 0, None)?;
-    servers.run("up")?;
-    servers.deploys(&format!(
+/// A control-plane node, and a worker whose application keeps files on it.
+pub fn two_servers_become_host_nodes(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN; 2])?.with_registry(&[OLDER_VERSION, VERSION])?.set_up(|servers| {
+        let nodes = format!("controlPlane: {{machines: [{FIRST}], endpoint: none}}\nworkers: {{machines: [{SECOND}]}}");
+        describe(servers, &format!("kubernetes: {OLDER_VERSION}\ninstall: host\n{nodes}\n"))?;
+        servers.run("up")?;
+    servers.deploy(&format!(
         "apiVersion: apps/v1
 kind: Deployment
 metadata: {{name: app, namespace: default}}
@@ -90,127 +37,130 @@ spec:
         volumeMounts: [{{name: data, mountPath: /data}}]
 "
     ))?;
-    servers.on(1, &format!("echo precious >{DATA}/file"))
+        servers.on(2, &format!("echo precious >{DATA}/file")).map(drop)
+    })
 }
 
 /// Checks that the application runs and reads its file, and that regent has nothing to do.
-fn has_its_data(servers: &Servers) -> Seen {
-    says(servers.command(&ROLLOUT)?)?;
-    let begun = Instant::now();
+fn has_its_data(servers: &Servers) -> Result {
+    servers.run(ROLLOUT)?;
     // The API may still list a pod's previous container.
-    let read = loop {
-        match servers.run("kubectl exec deployment/app -- cat /data/file") {
-            Err(_) if begun.elapsed() < SETTLED => {}
-            read => break read?,
-        }
-    };
-    expect(read == "precious\n", read)?;
-    is_unchanged(servers).map(|()| String::new())
+    equal(
+        eventually_within(SETTLED, || {
+            servers.run("kubectl exec deployment/app -- cat /data/file")
+        })?,
+        "precious\n",
+    )?;
+    servers.is_unchanged()
 }
 
 /// Checks the file's settings, and the owner's edit of the worker's kubelet.
 fn has_its_settings(servers: &Servers) -> Result {
-    servers.on(0, "pgrep --full '^kube-apiserver .*--event-ttl=2h'")?;
-    servers.on(1, &format!("grep -x 'podsPerCore: 99' {KUBELET}"))?;
-    let pods = servers.run("kubectl get nodes -o=jsonpath={.items[*].status.capacity.pods}")?;
-    expect(pods == "77 77", pods)
+    servers.on(1, "pgrep --full '^kube-apiserver .*--event-ttl=2h'")?;
+    servers.on(2, &format!("grep -x 'podsPerCore: 99' {KUBELET}"))?;
+    equal(
+        servers.get("nodes", ".items[*].status.capacity.pods")?,
+        "77 77",
+    )
 }
 
-fn change_settings(servers: &Servers) -> Seen {
-    let starts = || servers.on(1, &format!("cat {DATA}/starts"));
+/// The application does not restart.
+pub fn host_nodes_get_new_settings_in_place(servers: &Servers) -> Result {
+    let starts = || servers.on(2, &format!("cat {DATA}/starts"));
     let before = starts()?;
     servers.on(
-        1,
+        2,
         &format!("sed -i /^podsPerCore:/d {KUBELET}; echo 'podsPerCore: 99' >>{KUBELET}"),
     )?;
-    write_file(servers, 0, Some(GOOD_FLAG))?;
+    servers.append(&format!(
+        "kubeadm: {{extraArgs: {{apiServer: {{{GOOD_FLAG}}}}}, kubeletConfig: {{maxPods: 77}}}}"
+    ))?;
     servers.run("up")?;
     has_its_settings(servers)?;
-    let stored = servers.run("kubectl -n kube-system get configmap kubeadm-config -o=yaml")?;
-    expect(stored.contains("event-ttl"), stored)?;
-    expect(starts()? == before, "the application has not restarted")?;
+    contains(
+        servers.run("kubectl -n kube-system get configmap kubeadm-config -o=yaml")?,
+        "event-ttl",
+    )?;
+    equal(starts()?, before)?;
+    has_its_data(servers)
+}
+
+pub fn host_nodes_are_upgraded(servers: &Servers) -> Result {
+    servers.edit(OLDER_VERSION, VERSION)?;
+    servers.run("up")?;
+    is_of(servers, VERSION)?;
+    has_its_settings(servers)?;
     has_its_data(servers)
 }
 
 /// The API server accepts this value on its command line, and then exits.
-fn refuse_a_bad_flag(servers: &Servers) -> Seen {
-    let manifest = || servers.on(0, &format!("cat {API_SERVER}"));
+pub fn a_flag_that_breaks_the_api_server_is_taken_back(servers: &Servers) -> Result {
+    let manifest = || servers.on(1, "cat /etc/kubernetes/manifests/kube-apiserver.yaml");
     let before = manifest()?;
-    write_file(servers, 0, Some("storage-backend: nothing"))?;
-    let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(refused.contains("back at its previous settings"), refused)?;
-    expect(manifest()? == before, "the manifest is as before")?;
-    write_file(servers, 0, Some(GOOD_FLAG))?;
+    servers.edit_into("broken.yaml", GOOD_FLAG, "storage-backend: nothing")?;
+    servers.refuses(
+        "-f broken.yaml up",
+        FAILED,
+        &["back at its previous settings"],
+    )?;
+    equal(manifest()?, before)?;
     servers.run("up")?;
     has_its_data(servers)
 }
 
-fn back_up(servers: &Servers) -> Seen {
-    servers.run("backup --out life.age")?;
+pub fn host_nodes_are_backed_up_and_defragmented(servers: &Servers) -> Result {
+    enable_backups(servers)?;
+    servers.run("up")?;
+    servers.run("backup --out backup.age")?;
     servers.run("etcd defrag")?;
-    servers.on(
-        0,
-        "systemctl is-active regent-backup.timer && systemctl start regent-backup.service",
-    )
+    servers
+        .on(
+            1,
+            "systemctl is-active regent-backup.timer; systemctl start regent-backup.service",
+        )
+        .map(drop)
 }
 
 /// A power cut ends by itself, and `verify` reverts its own.
-fn cut_power(servers: &Servers) -> Seen {
-    const SEEN: &str = "nft list tables | grep -c regent-silence || true
+pub fn a_host_node_loses_power(servers: &Servers) -> Result {
+    const COUNTS: &str = "nft list tables | grep -c regent-silence || true
         pgrep --count --exact 'kubelet|containerd|kube-proxy' || true";
-    let mut cut = servers.command(&["node", "power-cut", "w1"])?;
-    cut.env("REGENT_FAULT_LIMIT", "5");
-    says(cut)?;
-    let (begun, cut) = (Instant::now(), servers.on(1, SEEN)?);
-    expect(cut == "2\n0\n", cut)?;
-    while servers.on(1, SEEN)? != "0\n3\n" {
-        expect(begun.elapsed() < SETTLED, "the power cut ends by itself")?;
-        servers.on(1, "sleep 0.5")?;
-    }
+    servers.shell("REGENT_FAULT_LIMIT=5 regent node power-cut w1")?;
+    equal(servers.on(2, COUNTS)?, "2\n0\n")?;
+    eventually_within(SETTLED, || equal(servers.on(2, COUNTS)?, "0\n3\n"))?;
     servers.run("node start w1")?;
     servers.run("up")?;
-    let verify = "verify --json --i-know-this-is life --target any-worker --hold 5";
-    let verdict = judged(|| servers.command(&Vec::from_iter(verify.split(' '))))?;
-    let is_back = !verdict["recovery"]["node_serving_ms"].is_null();
-    let survived = verdict["verdict"] != "void" && verdict["ledger"]["lost"] == 0;
-    expect(survived && is_back, verdict.to_string())?;
+    survives(servers, "--target any-worker")?;
     has_its_data(servers)
 }
 
-fn upgrade(servers: &Servers) -> Seen {
-    write_file(servers, 1, Some(GOOD_FLAG))?;
-    servers.run("up")?;
-    is_of(servers, newest()?[1])?;
-    has_its_settings(servers)?;
-    has_its_data(servers)
-}
-
-fn replace(servers: &Servers) -> Seen {
+pub fn a_replaced_host_node_keeps_its_servers_files(servers: &Servers) -> Result {
     servers.run("replace w1")?;
     has_its_data(servers)
 }
 
-/// `adopt` takes the cluster back with its record, and then without.
-fn take_back(servers: &Servers) -> Seen {
-    servers.on(0, "kubeadm certs renew all")?;
-    let (first, directory) = (&servers.addresses().0[0], servers.directory()?);
-    let again = servers.run(&format!("adopt --ssh {first}"))?;
-    expect(again.contains("cluster.yaml; nothing to do"), again)?;
-    is_unchanged(servers)?;
-    fs::rename(directory.join("state"), directory.join("lost-state"))?;
-    fs::rename(servers.cluster_file()?, directory.join("lost.yaml"))?;
-    is_adopted(servers, first)?;
+/// kubeadm renews the certificates. `adopt` then takes the cluster back with its record, and without.
+pub fn adopt_takes_host_nodes_back(servers: &Servers) -> Result {
+    servers.on(1, "kubeadm certs renew all")?;
+    contains(
+        servers.run(&format!("adopt --ssh {FIRST}"))?,
+        "cluster.yaml; nothing to do",
+    )?;
+    servers.is_unchanged()?;
+    servers.forget_the_cluster()?;
+    adopt(servers, FIRST)?;
     has_its_data(servers)?;
-    servers.run("down")
+    servers.run("down").map(drop)
 }
 
-fn reset(servers: &Servers) -> Seen {
-    for server in [1, 0] {
-        servers.on(server, "kubeadm reset --force")?;
+pub fn plain_kubeadm_resets_host_nodes(servers: &Servers) -> Result {
+    for server in [2, 1] {
         servers.on(
             server,
-            "test -z \"$(pgrep --exact 'kubelet|etcd|kube-apiserver')\"",
+            &format!("kubeadm reset --force; test -z \"$({})\"", super::PROCESSES),
         )?;
     }
-    servers.on(1, &format!("grep precious {DATA}/file"))
+    servers
+        .on(2, &format!("grep precious {DATA}/file"))
+        .map(drop)
 }

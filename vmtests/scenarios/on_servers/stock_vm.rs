@@ -1,133 +1,86 @@
 //! A host node in a virtual machine, for what a container cannot show: its own kernel, cgroup v2, AppArmor, mount
 //! helpers and a reboot.
 
-use std::fs;
-use std::time::{Duration, Instant};
-
-use regent::store::image::NodeImage;
-
-use super::is_unchanged;
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::says;
+use crate::harness::prelude::*;
+use crate::harness::rack::Kind;
 use crate::harness::rack::systems::{DEBIAN, NFS_SERVER, WITH_A_KERNEL};
-use crate::harness::rack::{FILES, Kind};
-use crate::harness::servers::Servers;
-use crate::scenarios::expect;
+use crate::harness::servers::{ENDPOINT, FIRST, Servers, THIRD};
 
-/// The indexes of the servers. The control plane is the first, in a container, because emulation is too slow for etcd.
-const NAS: usize = 1;
-const MACHINE: usize = 2;
-
-/// The timeout for the emulated machine to shut down, boot and start a pod.
-const SLOW: Duration = Duration::from_secs(900);
-
-/// Prints what sets the machine apart from a container.
-const FEATURES: &str = "systemd-detect-virt; stat --file-system --format %T /sys/fs/cgroup; cat /sys/module/apparmor/parameters/enabled";
+/// The control plane is the first server, in a container, because emulation is too slow for etcd.
+const NAS: usize = 2;
+const MACHINE: usize = 3;
 
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 
-/// Succeeds if neither Kubernetes nor one of its mounts is left.
-const IS_CLEAN: &str = "
-for path in /usr/bin/kubelet /usr/local/bin/containerd /var/lib/kubelet /var/lib/regent-node; do test ! -e $path; done
-! findmnt --types nfs,nfs4 | grep .";
-
-/// `init --ssh` and `up` make a stock Debian machine a worker. A pod mounts an NFS volume there (the case NFS-VOLUME).
-/// Node and pod come back by themselves after a reboot, and `down` keeps the volume's files.
-pub fn a_host_node_on_a_stock_debian_vm(image: &NodeImage) -> Seen {
-    let mut servers = Servers::of(&[&DEBIAN, &NFS_SERVER])?;
-    servers.add_as(Kind::Emulated, &WITH_A_KERNEL)?;
-    let servers = servers.with_a_registry(image)?;
-    servers.stage("describe", || describe(&servers))?;
-    let seen = [
-        servers.stage("up", || up(&servers))?,
-        servers.stage("case_nfs_volume", || case_nfs_volume(&servers))?,
-        servers.stage("reboot", || reboot(&servers))?,
-    ];
-    servers.run("down")?;
-    servers.on(MACHINE, IS_CLEAN)?;
-    servers.on(NAS, "test -s /var/lib/export/boots")?;
-    servers.end()?;
-    Ok(seen.join("; "))
+pub fn a_stock_debian_vm_boots(workspace: &Workspace) -> Result<Servers> {
+    /// Prints what sets the machine apart from a container.
+    const FEATURES: &str = "systemd-detect-virt; stat --file-system --format %T /sys/fs/cgroup; cat /sys/module/apparmor/parameters/enabled";
+    let servers =
+        Servers::start(workspace, &[&DEBIAN, &NFS_SERVER])?.and(Kind::Emulated, &WITH_A_KERNEL)?;
+    equal(servers.on(MACHINE, FEATURES)?, "qemu\ncgroup2fs\nY\n")?;
+    servers.with_registry(&[])
 }
 
-fn describe(servers: &Servers) -> Seen {
-    let features = servers.on(MACHINE, FEATURES)?;
-    expect(features == "qemu\ncgroup2fs\nY\n", features)?;
-    let (addresses, free) = servers.addresses();
-    let (first, machine) = (&addresses[0], &addresses[MACHINE]);
+pub fn a_stock_vm_becomes_a_worker(servers: &Servers) -> Result {
     servers.run(&format!(
-        "init --force --ssh {first} --workers {machine} --endpoint {free}"
+        "init --force --ssh {FIRST} --workers {THIRD} --endpoint {ENDPOINT}"
     ))?;
-    let file = fs::read_to_string(servers.cluster_file()?)?;
-    expect(file.contains("\ninstall: host\n"), file)?;
-    Ok(String::new())
+    contains(servers.text()?, "\ninstall: host\n")?;
+    servers.run_for_hours("up")?;
+    contains(
+        servers.get("node server3", ".status.nodeInfo.kernelVersion")?,
+        "deb13",
+    )
 }
 
-fn up(servers: &Servers) -> Seen {
-    let begun = Instant::now();
-    servers.run("up")?;
-    let took = begun.elapsed();
-    let kernel = node(servers, ".status.nodeInfo.kernelVersion")?;
-    expect(kernel.contains("deb13"), &kernel)?;
-    Ok(format!("up in {took:.0?} with Linux {kernel}"))
-}
-
-fn case_nfs_volume(servers: &Servers) -> Seen {
-    let export = "mkdir -p /var/lib/export; printf %s \"$config\" >/etc/ganesha/ganesha.conf; systemctl restart nfs-ganesha";
-    let config = include_str!("../../rack/ganesha.conf");
-    servers.on(NAS, &format!("config='{config}'\n{export}"))?;
-    let manifest = format!("{FILES}/nfs-pod.yaml");
-    says(servers.command(&["kubectl", "apply", "--filename", &manifest])?)?;
+/// The case NFS-VOLUME. AppArmor confines the pod.
+pub fn a_pod_writes_to_an_nfs_volume(servers: &Servers) -> Result {
+    let config = quote(include_str!("../../rack/ganesha.conf"));
+    servers.on(NAS, &format!("mkdir -p /var/lib/export; printf %s {config} >/etc/ganesha/ganesha.conf; systemctl restart nfs-ganesha"))?;
+    servers.apply(include_str!("../../rack/nfs-pod.yaml"))?;
     let boot = servers.on(MACHINE, BOOT_ID)?;
-    until_the_pod_records(servers, |recorded| recorded == boot.trim())?;
-    let profile = servers.on(NAS, "cat /var/lib/export/profile")?;
-    expect(profile.contains("(enforce)"), &profile)?;
-    Ok(format!("a pod writes over NFS as {}", profile.trim()))
+    until_the_pod_records(servers, |recorded| recorded == boot)?;
+    contains(servers.on(NAS, "cat /var/lib/export/profile")?, "(enforce)")
 }
 
-fn reboot(servers: &Servers) -> Seen {
-    let (before, begun) = (servers.on(MACHINE, BOOT_ID)?, Instant::now());
+pub fn node_and_pod_come_back_after_a_reboot(servers: &Servers) -> Result {
+    let before = servers.on(MACHINE, BOOT_ID)?;
     // The timer lets this login end first.
     servers.on(
         MACHINE,
         "systemd-run --on-active 2s --timer-property AccuracySec=1s systemctl reboot",
     )?;
-    until_the_pod_records(servers, |recorded| recorded != before.trim())?;
-    let took = begun.elapsed();
+    until_the_pod_records(servers, |recorded| recorded != before)?;
     servers.run("kubectl wait --for condition=Ready --timeout 300s node/server3")?;
     servers.run("kubectl rollout status deployment/app --timeout 300s")?;
-    let (reported, now) = (
-        node(servers, ".status.nodeInfo.bootID")?,
-        servers.on(MACHINE, BOOT_ID)?,
-    );
-    expect(
-        reported == now.trim(),
-        format!("the boot {now}, not {reported}"),
+    equal(
+        servers.get("node server3", ".status.nodeInfo.bootID")?,
+        servers.on(MACHINE, BOOT_ID)?.trim(),
     )?;
-    is_unchanged(servers)?;
-    Ok(format!("the pod is back {took:.0?} after a reboot"))
+    servers.is_unchanged()
 }
 
-/// Returns a field of the machine's Node.
-fn node(servers: &Servers, field: &str) -> Result<String> {
-    servers.run(&format!(
-        "kubectl get node server3 --output jsonpath={{{field}}}"
-    ))
+pub fn down_unmounts_the_volume_and_keeps_its_files(servers: &Servers) -> Result {
+    /// Succeeds if neither Kubernetes nor one of its mounts is left.
+    const IS_CLEAN: &str = "
+for path in /usr/bin/kubelet /usr/local/bin/containerd /var/lib/kubelet /var/lib/regent-node; do test ! -e $path; done
+! findmnt --types nfs,nfs4 | grep .";
+    servers.run("down")?;
+    servers.on(MACHINE, IS_CLEAN)?;
+    servers.on(NAS, "test -s /var/lib/export/boots").map(drop)
 }
 
-/// Waits until the last boot ID in the volume is a wanted one.
+/// Waits until the last boot ID in the volume is a wanted one. The emulated machine may have to shut down and boot first.
 fn until_the_pod_records(servers: &Servers, is_wanted: impl Fn(&str) -> bool) -> Result {
-    let begun = Instant::now();
-    loop {
-        let boots = servers.on(NAS, "cat /var/lib/export/boots || true")?;
-        if boots.lines().last().is_some_and(&is_wanted) {
-            return Ok(());
-        }
-        if begun.elapsed() > SLOW {
-            let pods = servers.run("kubectl describe pods")?;
-            return Err(format!("the pod has recorded only {boots:?}: {pods}").into());
-        }
-        std::thread::sleep(Duration::from_secs(1));
-    }
+    let recorded = eventually_within(Duration::from_secs(900), || {
+        let last = servers.on(NAS, "tail -n 1 /var/lib/export/boots | grep .")?;
+        expect(is_wanted(&last), format_args!("another boot than {last}"))
+    });
+    recorded.map_err(|error| {
+        format!(
+            "{error}: {}",
+            servers.run("kubectl describe pods").unwrap_or_default()
+        )
+        .into()
+    })
 }

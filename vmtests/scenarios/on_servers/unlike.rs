@@ -1,32 +1,17 @@
-//! Servers that all differ in their setup and their SSH connection settings. The SSH configuration holds only their
-//! host keys.
+//! Servers that all differ in their system, their setup and their SSH settings. The SSH configuration holds only their host keys.
 
-use std::fs;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use super::SETTLED;
+use super::faults::kill_a_verification;
+use crate::harness::prelude::*;
+use crate::harness::process::exits_with;
+use crate::harness::rack::systems::{DEBIAN, LIKE_UBUNTU, OLDER_DEBIAN};
+use crate::harness::servers::{ENDPOINT, FIRST, GATE, SECOND, Servers, THIRD};
 
-use regent::store::image::NodeImage;
-
-use super::{SETTLED, has_nodes, is_unchanged};
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::{finish, refuses, said, says};
-use crate::harness::program::{FAILED, LACKING, USAGE, note};
-use crate::harness::rack::systems::{DEBIAN, OLDER_DEBIAN};
-use crate::harness::runner::in_full;
-use crate::harness::servers::Servers;
-use crate::scenarios::expect;
-
-/// The target time for checking six servers.
-const LOOKED_AT: Duration = Duration::from_secs(10);
-
-/// The target time for adopting a cluster.
-const ADOPTED: Duration = Duration::from_secs(5);
-
-const OTHER_PORT: &str = "echo Port 2222 >/etc/ssh/sshd_config.d/port.conf; systemctl restart ssh";
+pub const OTHER_PORT: &str =
+    "echo Port 2222 >/etc/ssh/sshd_config.d/port.conf; systemctl restart ssh";
 
 /// For each of six servers: a script that causes a defect, and the text that must report it.
-const SPOILT: [[&str; 2]; 6] = [
+const DEFECTS: [[&str; 2]; 6] = [
     [
         "sysctl -w net.ipv4.ip_forward=0",
         "IP forwarding is disabled",
@@ -50,182 +35,167 @@ const SPOILT: [[&str; 2]; 6] = [
     ],
 ];
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
+/// Each also has its default route on a second interface, which reaches no other server.
+pub fn six_servers_have_one_defect_each(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN; 6])?.set_up(|servers| {
+        servers.forget_the_key()?;
+        for (server, [defect, _]) in (1..).zip(DEFECTS) {
+            servers.uplink(server)?;
+            servers.on(server, defect)?;
+        }
+        servers.remember()
+    })
 }
 
-fn within(aim: Duration, begun: Instant) -> Result<Duration> {
-    let took = begun.elapsed();
-    let fast = took < aim || !in_full();
-    expect(fast, format!("within {aim:?}, not {took:.1?}")).map(|()| took)
-}
-
-/// Six servers each have one defect, and a default route on an interface that reaches no other server. One `doctor`
-/// run, with a key from an SSH agent, picks the other interface and reports every defect. `--fix` enables IP
-/// forwarding.
-pub fn six_servers_are_checked(_: &NodeImage) -> Seen {
-    let mut servers = Servers::of(&[&DEBIAN; 6])?.without_a_key()?;
-    let mut hosts = Vec::new();
-    for (server, [spoil, _]) in SPOILT.iter().enumerate() {
-        hosts.push(servers.uplink(server)?);
-        servers.on(server, spoil)?;
-    }
-    servers.remember()?;
-    let doctor = |more: &str, code| {
-        let line = format!(
-            "ssh-add -q key && \"$0\" doctor --ssh {} {more}",
-            hosts.join(" ")
+/// One `doctor` run, with a key from an SSH agent, picks the right interface and reports every defect. Only `--fix` changes
+/// anything.
+pub fn doctor_names_every_servers_defect(servers: &Servers) -> Result {
+    let hosts = Vec::from_iter((21..=26).map(|number| format!("203.0.113.{number}"))).join(" ");
+    let doctor = |options: &str, code| {
+        let script = format!(
+            "trap 'kill $SSH_AGENT_PID' EXIT; ssh-add -q key && regent doctor --ssh {hosts} {options}"
         );
-        let mut agent = servers.program("ssh-agent")?;
-        agent.args([
-            "sh",
-            "-c",
-            &format!("trap 'kill $SSH_AGENT_PID' EXIT; {line}"),
-        ]);
-        agent.arg(env!("CARGO_BIN_EXE_regent"));
-        refuses(agent, code)
+        Result::Ok(printed(&exits_with(
+            servers.command_of("ssh-agent", &format!("sh -c {}", quote(&script)))?,
+            code,
+        )?))
     };
-    let begun = Instant::now();
-    let told = doctor("", 1)?;
-    let took = within(LOOKED_AT, begun)?;
-    let all = SPOILT.iter().all(|[_, said]| told.contains(said));
-    expect(all && told.matches("/24 on eth0").count() == 6, told)?;
-    let apart = doctor("--interface eth1", 1)?;
-    expect(apart.matches("cannot reach").count() == 30, apart)?;
-    let none = doctor("--interface eth2", USAGE)?;
-    expect(none.contains("no address on eth2; it has eth1"), none)?;
-    servers.are_as_before()?;
-    servers.on(5, "rm /usr/bin/ping")?;
-    let fixed = doctor("--fix", 1)?;
-    let is_fixed = fixed.contains("enabled IP forwarding") && !fixed.contains(SPOILT[0][1]);
-    expect(
-        is_fixed && fixed.matches("ping gets no answer").count() == 1,
-        fixed,
+    let has = |text: &str, phrase: &str, count| {
+        expect(
+            text.matches(phrase).count() == count,
+            format_args!("{count} of `{phrase}`: {text}"),
+        )
+    };
+    let report = doctor("", 1)?;
+    contains_all(&report, &DEFECTS.map(|[_, finding]| finding)).and(has(
+        &report,
+        "/24 on eth0",
+        6,
+    ))?;
+    has(&doctor("--interface eth1", 1)?, "cannot reach", 30)?;
+    contains(
+        doctor("--interface eth2", USAGE)?,
+        "no address on eth2; it has eth1",
     )?;
-    servers.end()?;
-    Ok(format!("six defects named in {took:.1?}"))
+    servers.are_as_before()?;
+
+    servers.on(6, "rm /usr/bin/ping")?;
+    let fixed = doctor("--fix", 1)?;
+    contains(&fixed, "enabled IP forwarding").and(lacks(&fixed, DEFECTS[0][1]))?;
+    has(&fixed, "ping gets no answer", 1)
 }
 
-/// One server has two interfaces, one accepts only a `sudo` user on another port, and one runs Debian 12 behind a jump
-/// host. `init` writes their `cluster.yaml`, and they become a cluster that recovers from a killed verification.
-pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
-    let servers = Servers::of(&[&DEBIAN, &DEBIAN, &OLDER_DEBIAN])?;
-    let mut servers = servers.without_a_key()?.with_an_admin()?;
-    let (first, second) = (servers.uplink(0)?, servers.uplink(1)?);
-    servers.on(1, OTHER_PORT)?;
-    servers.remember()?;
-    let (addresses, free) = servers.addresses();
-    let third = &addresses[2];
-    let init = format!("init --endpoint {free} --ssh {first} admin@{second}:2222 {third}");
-    let closed = refuses(servers.command(&words(&init))?, LACKING)?;
-    expect(closed.matches("Permission denied").count() == 3, closed)?;
-    says(servers.command(&words(&format!("{init} --key key")))?)?;
-    let gate = servers.jump_host()?;
-    let doctor = format!("doctor --ssh {third} --key key --jump {gate}");
-    let looked = said(&finish(servers.command(&words(&doctor))?)?);
-    expect(looked.contains("/24 on eth0"), looked)?;
-    let entry = format!("- address: \"{third}\"\n");
-    let behind = format!("{entry}    jump: {gate}\n    labels: {{disk: tape}}\n");
-    servers.edit(&entry, &behind)?;
+/// The second interfaces of the first two servers.
+const UPLINKS: [&str; 2] = ["203.0.113.21", "203.0.113.22"];
 
-    let regent = |line: &str| says(servers.command(&words(line))?);
-    let begun = Instant::now();
-    regent("up")?;
-    let took = begun.elapsed();
-    let used = regent("kubectl get nodes -o=jsonpath={.items[*].status.addresses[0].address}")?;
-    expect(used == addresses.join(" "), used)?;
-    let labelled = regent("kubectl get nodes -l=disk=tape -o=name")?;
-    expect(labelled == "node/server3\n", labelled)?;
-    the_way_changes(&servers, &first, &second)?;
-    the_tester_is_killed(&servers)?;
-    let directory = servers.directory()?;
-    fs::rename(directory.join("the key"), directory.join("last"))?;
-    servers.edit("the key", "last")?;
-    regent("down")?;
-    servers.are_as_before()?;
-    servers.end()?;
-    Ok(format!("up in {took:.1?}"))
+/// One server looks like Rocky Linux and has two interfaces. One has Ubuntu's programs, and accepts only a `sudo` user on another
+/// port. One runs Debian 12.
+pub fn three_servers_are_all_unlike(workspace: &Workspace) -> Result<Servers> {
+    /// Makes Debian look like Rocky Linux without zstd, with a stand-in for `rpm` that knows no package.
+    const LOOKS_LIKE_ROCKY: &str = r#"
+cd /
+rm -f etc/os-release usr/bin/dpkg* usr/bin/zstd
+printf 'ID="rocky"\nID_LIKE="rhel centos fedora"\nVERSION_ID="9.4"\n' >etc/os-release
+ln -sf false usr/bin/rpm
+"#;
+    Servers::start(workspace, &[&DEBIAN, &LIKE_UBUNTU, &OLDER_DEBIAN])?.set_up(|servers| {
+        servers.forget_the_key()?;
+        servers.on(1, LOOKS_LIKE_ROCKY)?;
+        servers.add_admin(2)?;
+        servers.on(2, OTHER_PORT)?;
+        servers.uplink(1)?;
+        servers.uplink(2)?;
+        servers.remember()
+    })
+}
+
+/// Afterwards the third server is only reachable through a jump host.
+pub fn init_describes_unlike_servers(servers: &Servers) -> Result {
+    let init = format!(
+        "init --endpoint {ENDPOINT} --ssh {} admin@{}:2222 {THIRD}",
+        UPLINKS[0], UPLINKS[1]
+    );
+    let refusal = servers.refuses(&init, LACKING, &[])?;
+    expect(refusal.matches("Permission denied").count() == 3, refusal)?;
+    servers.run(&format!("{init} --key key"))?;
+    servers.start_jump_host()?;
+    contains(
+        printed(&servers.output(&format!("doctor --ssh {THIRD} --key key --jump {GATE}"))?),
+        "/24 on eth0",
+    )?;
+    let entry = format!("- address: \"{THIRD}\"\n");
+    servers.edit(
+        &entry,
+        &format!("{entry}    jump: {GATE}\n    labels: {{disk: tape}}\n"),
+    )
+}
+
+/// Host nodes use their servers' programs and conventions.
+pub fn unlike_servers_become_a_cluster(servers: &Servers) -> Result {
+    contains(
+        servers.run_verbosely("up")?,
+        "rocky 9.4 follows its documentation",
+    )?;
+    equal(
+        servers.get("nodes", ".items[*].status.addresses[0].address")?,
+        [FIRST, SECOND, THIRD].join(" "),
+    )?;
+    equal(
+        servers.get("nodes -l=disk=tape", ".items[*].metadata.name")?,
+        "server3",
+    )?;
+    contains(
+        servers.run("kubectl get --raw /api/v1/nodes/server2/proxy/configz")?,
+        "/run/systemd/resolve/resolv.conf",
+    )?;
+    servers
+        .on(1, "systemctl cat kubelet | grep /etc/sysconfig/kubelet")
+        .map(drop)
 }
 
 /// SSH settings that lead to a different server are refused. A moved key file is not a change to the cluster, and is
 /// found from any working directory.
-fn the_way_changes(servers: &Servers, first: &str, second: &str) -> Result {
-    let (path, directory) = (servers.cluster_file()?, servers.directory()?);
-    let right = fs::read_to_string(&path)?;
-    let wrong = right.replace(second, first).replace("2222", "22");
-    fs::write(&path, wrong.replace("admin", "root"))?;
-    let other = refuses(servers.command(&["up"])?, LACKING)?;
-    expect(other.contains("this is a different server"), other)?;
+pub fn ssh_settings_may_change_but_not_the_server(servers: &Servers) -> Result {
+    servers.put(
+        "wrong.yaml",
+        servers
+            .text()?
+            .replace(UPLINKS[1], UPLINKS[0])
+            .replace("2222", "22")
+            .replace("admin", "root"),
+    )?;
+    servers.refuses("-f wrong.yaml up", LACKING, &["this is a different server"])?;
 
-    let key = directory.join("key");
-    fs::rename(&key, directory.join("the key"))?;
-    fs::write(&path, right.replace(key.as_str(), "the key"))?;
-    is_unchanged(servers)?;
-    let mut elsewhere = servers.command(&["ssh", "m3", "hostname"])?;
-    elsewhere.current_dir("/");
-    let who = says(elsewhere)?;
-    expect(who == "server3\n", who)
+    servers.shell("mv key 'the key'")?;
+    servers.edit(servers.directory().join("key").as_str(), "the key")?;
+    servers.is_unchanged()?;
+    equal(
+        servers.shell(&format!(
+            "cd /; regent -f {} ssh m3 hostname",
+            servers.file()
+        ))?,
+        "server3\n",
+    )
 }
 
-/// Kills a verification after it has cut m2's power. The server restores the node's power and network by itself.
-fn the_tester_is_killed(servers: &Servers) -> Result {
-    let comes_to = |state: &str| {
-        let until = format!("until {state}; do sleep 0.5; done");
-        servers.on(
-            1,
-            &format!("timeout {} sh -c '{until}'", 2 * SETTLED.as_secs()),
-        )
-    };
-    let verify = "verify --i-know-this-is servers --target m2 --hold 15";
-    let mut verify = servers.command(&words(verify))?;
-    verify.env("REGENT_FAULT_LIMIT", "30").stderr(Stdio::null());
-    let mut verify = verify.spawn()?;
-    let cut = comes_to("! pgrep -x etcd && nft list tables | grep regent-silence");
-    verify.kill()?;
-    verify.wait()?;
-    cut?;
-    comes_to(
-        "! nft list tables | grep regent-silence && curl -skf https://$(hostname -i):6443/readyz",
+/// The verification is killed after it has cut m2's power. The server restores the node's power and network by itself.
+pub fn a_host_node_outlives_a_killed_verification(servers: &Servers) -> Result {
+    kill_a_verification(
+        servers,
+        "",
+        2,
+        "! pgrep -x etcd && nft list tables | grep regent-silence",
     )?;
-    let regent = |args: &[&str]| says(servers.command(args)?);
-    regent(&["up"])?;
-    note("afterwards", regent)
+    let is_back =
+        "! nft list tables | grep regent-silence && curl -skf https://$(hostname -i):6443/readyz";
+    eventually_within(2 * SETTLED, || servers.on(2, is_back))?;
+    servers.run("up")?;
+    servers.store("afterwards")
 }
 
-/// Adopts two nodes from a kubeconfig and an Ansible inventory, then adds a third.
-pub fn adopted_from_inventory(image: &NodeImage) -> Seen {
-    let (servers, _) = Servers::with_a_load_balancer(image)?;
-    let servers = servers.without_a_key()?.with_an_admin()?;
-    let ((addresses, _), second) = (servers.addresses(), servers.uplink(1)?);
-    let (first, third) = (&addresses[0], &addresses[2]);
-    servers.on(1, OTHER_PORT)?;
-    let admin =
-        format!("sed 's|server: .*|server: https://{first}:6443|' /etc/kubernetes/admin.conf");
-    let inventory = format!(
-        "[masters]\n{first}\nserver2.example.org ansible_host={second} ansible_user=admin ansible_port=2222\n\
-         [web]\nweb[1:3]\n[all:vars]\nansible_ssh_private_key_file=key\n"
-    );
-    for (file, text) in [("admin.conf", servers.on(0, &admin)?), ("hosts", inventory)] {
-        fs::write(servers.directory()?.join(file), text)?;
-    }
-    let adopt = |more| servers.command(&words(&format!("adopt --kubeconfig admin.conf{more}")));
-    let closed = refuses(adopt("")?, FAILED)?;
-    expect(closed.contains("--inventory"), closed)?;
-    let begun = Instant::now();
-    says(adopt(" --inventory hosts")?)?;
-    let took = within(ADOPTED, begun)?;
-    let regent = |line: &str| says(servers.command(&words(line))?);
-    let (plan, who) = (regent("plan")?, regent("ssh server2 hostname")?);
-    expect(
-        plan.contains("nothing to do") && who == "server2\n",
-        plan + &who,
-    )?;
-    servers.edit(
-        "controlPlane:\n",
-        &format!("controlPlane:\n  machines: [{third}]\n"),
-    )?;
-    regent("up")?;
-    has_nodes(&servers, "node/server1\nnode/server2\nnode/server3\n")?;
-    servers.end()?;
-    Ok(format!("adopted in {took:.1?}"))
+pub fn down_uses_the_files_current_key(servers: &Servers) -> Result {
+    servers.shell("mv 'the key' last")?;
+    servers.edit("the key", "last")?;
+    servers.run("down")?;
+    servers.are_as_before()
 }

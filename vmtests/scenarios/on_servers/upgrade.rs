@@ -1,21 +1,13 @@
-//! In-place Kubernetes upgrades of adopted nodes.
+//! Rehearsals and in-place upgrades of adopted nodes.
 
-use std::time::Instant;
-
-use regent::config::KubernetesVersion;
-use regent::store::image::NodeImage;
-
-use super::adopted::{has_two_more, reach_services};
-use super::{is_adopted, is_of, is_unchanged, is_upgraded};
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::process::{finish, killed, refuses, said, says};
-use crate::harness::program::{APP, FAILED, ROLLOUT, note};
-use crate::harness::servers::Servers;
-use crate::scenarios::expect;
+use super::{PROCESSES, add_two_more, adopt, is_of};
+use crate::harness::prelude::*;
+use crate::harness::rack::systems::{DEBIAN, WITH_APT};
+use crate::harness::servers::{ENDPOINT_NAME, FIRST, OLDER_VERSION, SECOND, Servers, VERSION};
+use crate::harness::verdicts::has;
 
 /// Makes a Debian package own the Kubernetes binaries, and gives kubelet a node-specific setting.
-const HIS_OWN: &str = "
+const PACKAGE_AND_SETTING: &str = "
 mkdir -p /root/package/DEBIAN /root/package/usr/bin
 cp /usr/bin/kubeadm /usr/bin/kubectl /usr/bin/kubelet /root/package/usr/bin
 printf '%s\\n' 'Package: kubernetes' 'Version: 1' 'Architecture: all' 'Maintainer: somebody' 'Description: programs' >/root/package/DEBIAN/control
@@ -43,7 +35,7 @@ until curl -skf https://127.0.0.1:6443/readyz; do sleep 0.5; done
 
 /// Stand-ins for settings that the next version has removed: a file, a line to append, and the expected error text. The
 /// running kubelet does not read them.
-const ENDED: [[&str; 3]; 2] = [
+const REMOVED_SETTINGS: [[&str; 3]; 2] = [
     [
         "/etc/default/kubelet",
         "KUBELET_EXTRA_ARGS=--v 2 --ended=true",
@@ -56,110 +48,138 @@ const ENDED: [[&str; 3]; 2] = [
     ],
 ];
 
-/// Upgrades an adopted control-plane node and worker in place. Settings that would keep a component from starting are
-/// refused, and the attempt is rolled back. The owner's settings are kept. The owner's package is held, and gets its
-/// binaries back when the node leaves the cluster.
-pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
-    let [old, new] = Servers::upgrade_path()?;
-    let servers = Servers::with_an_older_cluster_of_two(image)?;
-    let regent = |args: &[&str]| says(servers.command(args)?);
-    let (addresses, _) = servers.addresses();
-    let edit = |script| servers.on(0, &EDITED.replace("EDIT", script));
-    servers.on(0, HIS_OWN)?;
-    edit(BY_HAND)?;
-    servers.on(1, HIS_OWN)?;
-    is_adopted(&servers, &addresses[0])?;
-    servers.deploys(APP)?;
-    note("before", regent)?;
+/// Its endpoint is a DNS name of its only node.
+pub fn kubeadm_creates_an_older_cluster(workspace: &Workspace) -> Result<Servers> {
+    let servers = Servers::start(workspace, &[&WITH_APT, &WITH_APT, &DEBIAN])?;
+    servers
+        .with_mirror(&[OLDER_VERSION, VERSION])?
+        .set_up(|servers| {
+            servers.name_the_endpoint(FIRST)?;
+            servers.init(&[&format!("endpoint {ENDPOINT_NAME}"), "nftables"])
+        })
+}
 
-    servers.edit(&old.to_string(), &new.to_string())?;
-    is_refused_and_taken_back(&servers, old)?;
-    edit("sed -i /enable-v2/d etcd.yaml")?;
+/// Adopting through the API finds the same node, and so writes the same `cluster.yaml`.
+pub fn ssh_and_kubeconfig_adopt_alike(servers: &Servers) -> Result {
+    adopt(servers, FIRST)?;
+    contains(
+        servers.shell("regent adopt --kubeconfig $(regent kubeconfig --path)")?,
+        "cluster.yaml; nothing to do",
+    )
+}
 
-    let begun = Instant::now();
-    for point in ["upgrade server1/during:2000", "upgrade server1/after"] {
-        let mut up = servers.command(&["up"])?;
-        up.env("REGENT_FAILPOINT", point);
-        let up = finish(up)?;
-        expect(killed(&up), said(&up))?;
-    }
-    let closed = refuses(servers.command(&["rollback"])?, FAILED)?;
-    expect(closed.contains("kubeadm cannot downgrade"), closed)?;
-    regent(&["up"])?;
-    let took = begun.elapsed();
-    is_of(&servers, new)?;
-    is_unchanged(&servers)?;
-    regent(&["kubectl", "get", "configmap", "before"])?;
-    regent(&ROLLOUT)?;
-    has_what_was_set(&servers)?;
+/// The budget is wide because two API servers start at once, on processors that both clusters share.
+pub fn a_migration_passes_its_rehearsal(servers: &Servers) -> Result {
+    let before = servers.text()?;
+    add_two_more(servers)?;
+    // Drop the endpoint's name, which would otherwise have to resolve to the new address.
+    servers.edit("  name: ", "  # ")?;
+    servers.passes("rehearse --budget 30s")?;
+    servers.put("cluster.yaml", before)?;
+    servers.has_nodes("server1")
+}
 
-    let kubelet = |first: &str| servers.on(1, &format!("{first}\nkubelet --version"));
-    let installed = kubelet("apt-mark showhold")?;
-    let is_held = installed == format!("kubernetes\nKubernetes {}\n", new.tag());
-    expect(is_held, installed)?;
-    let worker = format!("  adopted:\n    server2: \"{}\"\n", addresses[1]);
-    servers.edit(&worker, "  count: 0\n")?;
-    regent(&["up"])?;
-    let left = kubelet("dpkg-divert --list '*kube*'; dpkg --verify kubernetes; ls /usr/bin/kube*")?;
-    let as_before = format!(
-        "/usr/bin/kubeadm\n/usr/bin/kubectl\n/usr/bin/kubelet\nKubernetes {}\n",
-        old.tag()
+/// The real cluster and its `cluster.yaml` keep their version.
+pub fn an_upgrade_is_rehearsed(servers: &Servers) -> Result {
+    servers.refuses(
+        &format!("rehearse upgrade --to {OLDER_VERSION}"),
+        USAGE,
+        &["already"],
+    )?;
+    let verdict = servers.verdict(&format!("rehearse upgrade --to {VERSION} --keep"));
+    let twin = servers.run("--twin kubectl get nodes");
+    servers.run("--twin down")?;
+    let verdict = verdict?;
+    contains(twin?, VERSION)?;
+    is_of(servers, OLDER_VERSION).and(contains(servers.text()?, OLDER_VERSION))?;
+    // The only node is drained and the only API server restarts. The verdict must report that, even if a busy host
+    // makes the run void.
+    expect(
+        verdict["verdict"] != "pass" && verdict["operation"]["status"] == 0,
+        &verdict["reasons"],
+    )?;
+    contains(&verdict["reasons"], "cluster DNS")?;
+    has(&verdict["ledger"], &json!({"lost": 0}))
+}
+
+fn edit_static_pods(servers: &Servers, script: &str) -> Result {
+    servers.on(1, &EDITED.replace("EDIT", script)).map(drop)
+}
+
+/// The owner adds a worker, packages and settings, and adopts the cluster again. `up` stops nothing on a node whose kubelet or
+/// etcd would not restart, or that has a duplicate static pod manifest. `rollback` then keeps the old version.
+pub fn an_upgrade_that_would_break_a_node_is_refused(servers: &Servers) -> Result {
+    servers.workspace().once("edits", || {
+        servers.join(2, "invite_worker")?;
+        servers.on(1, PACKAGE_AND_SETTING)?;
+        edit_static_pods(servers, BY_HAND)?;
+        servers.on(2, PACKAGE_AND_SETTING).map(drop)
+    })?;
+    servers.forget_the_cluster()?;
+    adopt(servers, FIRST)?;
+    servers.deploy(APP)?;
+    servers.store("before")?;
+    servers.edit(OLDER_VERSION, VERSION)?;
+
+    let (before, pod) = (
+        servers.on(1, PROCESSES)?,
+        "/etc/kubernetes/manifests/kube-scheduler.yaml",
     );
-    expect(left == as_before, left)?;
-    servers.end()?;
-    Ok(format!("{new} in {took:.1?}, killed twice on the way"))
-}
-
-/// `up` stops nothing on a node whose kubelet or etcd would not restart, or that has a duplicate static pod manifest.
-/// `rollback` then keeps the old version.
-fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Result {
-    const RUNS: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
-    let before = servers.on(0, RUNS)?;
-    let pod = "/etc/kubernetes/manifests/kube-scheduler.yaml";
-    servers.on(0, &format!("cp {pod} {pod}.bak"))?;
-    let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(refused.contains(&format!("{pod}.bak is a copy")), refused)?;
-    servers.on(0, &format!("rm {pod}.bak; touch {pod}"))?;
-    for [file, line, words] in ENDED {
-        servers.on(0, &format!("echo '{line}' >>{file}"))?;
-        let refused = refuses(servers.command(&["up"])?, FAILED)?;
-        expect(refused.contains(words), refused)?;
-        servers.on(0, &format!("sed -i '$d' {file}"))?;
+    servers.on(1, &format!("cp {pod} {pod}.bak"))?;
+    servers.refuses("up", FAILED, &[&format!("{pod}.bak is a copy")])?;
+    servers.on(1, &format!("rm {pod}.bak; touch {pod}"))?;
+    for [file, line, cause] in REMOVED_SETTINGS {
+        servers.on(1, &format!("echo '{line}' >>{file}"))?;
+        servers.refuses("up", FAILED, &[cause])?;
+        servers.on(1, &format!("sed -i '$d' {file}"))?;
     }
-    let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    let words = "etcd.yaml: flag provided but not defined: -enable-v2";
-    expect(refused.contains(words), refused)?;
-    says(servers.command(&["rollback"])?)?;
-    is_of(servers, old)?;
-    let now = servers.on(0, RUNS)?;
-    expect(now == before, format!("{before} before, then {now}"))
+    servers.refuses(
+        "up",
+        FAILED,
+        &["etcd.yaml: flag provided but not defined: -enable-v2"],
+    )?;
+    servers.run("rollback")?;
+    is_of(servers, OLDER_VERSION)?;
+    equal(servers.on(1, PROCESSES)?, before)
 }
 
-/// Checks that the owner's NodePort range and both kubelets' `maxPods` survived the upgrade.
-fn has_what_was_set(servers: &Servers) -> Result {
-    let kubectl = |args: &str| {
-        let args: Vec<_> = ["kubectl"].into_iter().chain(args.split(' ')).collect();
-        says(servers.command(&args)?)
-    };
-    let port =
-        kubectl("create service nodeport app --tcp=80 -o=jsonpath={.spec.ports[0].nodePort}")?;
+/// regent is killed twice on the way. The owner's NodePort range and both kubelets' `maxPods` survive.
+pub fn adopted_nodes_are_upgraded_in_place(servers: &Servers) -> Result {
+    edit_static_pods(servers, "sed -i /enable-v2/d etcd.yaml")?;
+    servers.dies_at("up", "upgrade server1/during:2000")?;
+    servers.dies_at("up", "upgrade server1/after")?;
+    servers.refuses("rollback", FAILED, &["kubeadm cannot downgrade"])?;
+    servers.run("up")?;
+    is_of(servers, VERSION)?;
+    servers.is_unchanged()?;
+    servers.has_stored("before")?;
+    servers.run(ROLLOUT)?;
+    let port = servers.run(
+        "kubectl create service nodeport app --tcp=80 -o=jsonpath={.spec.ports[0].nodePort}",
+    )?;
     expect(port.starts_with("200"), port)?;
-    let pods = kubectl("get nodes -o=jsonpath={.items[*].status.capacity.pods}")?;
-    expect(pods == "77 77", pods)
+    equal(
+        servers.get("nodes", ".items[*].status.capacity.pods")?,
+        "77 77",
+    )
 }
 
-/// Upgrades a cluster with one adopted control-plane node and two that regent created, under load. All API servers need
-/// a volume that `cluster.yaml` cannot express.
-pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
-    let [old, new] = Servers::upgrade_path()?;
-    let servers = Servers::with_an_older_cluster(image)?;
-    let (addresses, _) = servers.addresses();
-    is_adopted(&servers, &addresses[0])?;
-    has_two_more(&servers)?;
-    says(servers.command(&["up"])?)?;
-    let cost = is_upgraded(&servers, old, new)?;
-    is_unchanged(&servers)?;
-    reach_services(&servers, &["server1", "server2", "server3"])?;
-    servers.end()?;
-    Ok(format!("{new} in {cost}"))
+/// The owner's package is held, and gets its binaries back when the node leaves the cluster.
+pub fn a_leaving_node_gets_its_package_back(servers: &Servers) -> Result {
+    equal(
+        servers.on(2, "apt-mark showhold; kubelet --version")?,
+        format!("kubernetes\nKubernetes v{VERSION}\n"),
+    )?;
+    servers.edit(
+        &format!("  adopted:\n    server2: \"{SECOND}\"\n"),
+        "  count: 0\n",
+    )?;
+    servers.run("up")?;
+    let left = servers.on(2, "dpkg-divert --list '*kube*'; dpkg --verify kubernetes; ls /usr/bin/kube*; kubelet --version")?;
+    equal(
+        left,
+        format!(
+            "/usr/bin/kubeadm\n/usr/bin/kubectl\n/usr/bin/kubelet\nKubernetes v{OLDER_VERSION}\n"
+        ),
+    )
 }

@@ -1,20 +1,16 @@
 //! An ordinary user manages a server, with her own SSH agent, configuration, state and store.
 
-use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::image::{Lock, NodeImage};
+use regent::store::image::Lock;
 
-use crate::harness::cluster::Seen;
-use crate::harness::lab::Result;
-use crate::harness::place;
-use crate::harness::process::{refuses, says};
-use crate::harness::program::LACKING;
+use crate::harness::prelude::*;
+use crate::harness::process::exits_with;
 use crate::harness::rack::systems::DEBIAN;
-use crate::harness::servers::{Servers, VERSION};
-use crate::scenarios::expect;
+use crate::harness::servers::{ENDPOINT, FIRST, GATE, Servers, VERSION};
+use crate::harness::store;
 
 const AS_USER: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -31,7 +27,7 @@ struct User<'a> {
 
 impl User<'_> {
     fn shell(&self, mode: &str, line: &str) -> Result<Command> {
-        let mut command = self.servers.program("sh")?;
+        let mut command = self.servers.program("sh");
         let is_passed_on = |name: &str| name == "REGENT_SOURCE" || name.ends_with("_MIRROR");
         let variables = command.get_envs().filter_map(|(name, value)| {
             let (name, value) = (name.to_str()?, value?.to_str()?);
@@ -39,29 +35,28 @@ impl User<'_> {
         });
         let variables: Vec<_> = variables.collect();
         command.args(["-c", "exec unshare --mount \"$@\" <key", "sh", AS_USER]);
-        command.args([self.home.as_str(), env!("CARGO_BIN_EXE_regent"), mode, line]);
+        command.args([self.home.as_str(), REGENT, mode, line]);
         command.args(variables).arg(DEBIAN_MIRROR);
         Ok(command)
     }
 
+    #[track_caller]
     fn types(&self, line: &str) -> Result<String> {
-        says(self.shell("user", line)?)
+        succeeds(self.shell("user", line)?)
     }
 
-    fn sees(&self, line: &str, expected: &str) -> Result {
-        let said = self.types(line)?;
-        expect(said.contains(expected), format!("`{expected}` in {said}"))
-    }
-
-    fn is_refused(&self, mode: &str, line: &str, expected: &str) -> Result {
-        let said = refuses(self.shell(mode, line)?, LACKING)?;
-        expect(said.contains(expected), format!("`{expected}` in {said}"))
+    #[track_caller]
+    fn is_refused(&self, mode: &str, line: &str, cause: &str) -> Result {
+        contains(
+            printed(&exits_with(self.shell(mode, line)?, LACKING)?),
+            cause,
+        )
     }
 }
 
 /// Serves the lock file's packages that root's store has, because the rack reaches no mirror.
 fn mirror_debian(www: &Utf8Path) -> Result {
-    let stored: Vec<_> = place::directories().1.read_dir_utf8()?.flatten().collect();
+    let stored: Vec<_> = store::path().read_dir_utf8()?.flatten().collect();
     for package in Lock::current()?.0.packages {
         let link = www.join("debian").join(&package.file);
         let name = format!("-{}", link.file_name().ok_or("no file name")?);
@@ -74,28 +69,32 @@ fn mirror_debian(www: &Utf8Path) -> Result {
     Ok(())
 }
 
-/// From an empty store and behind a jump host, she installs one host node, uses it and removes it, without root or Go.
-pub fn an_ordinary_user_manages_a_server(image: &NodeImage) -> Seen {
-    let mut servers = Servers::of(&[&DEBIAN])?.with_a_mirror(image, &[VERSION])?;
-    let gate = servers.jump_host()?;
-    let rack = servers.directory()?.parent().ok_or("no rack")?;
-    mirror_debian(&rack.join("www"))?;
+pub fn one_server_is_behind_a_jump_host(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN])?
+        .with_mirror(&[VERSION])?
+        .set_up(|servers| {
+            servers.start_jump_host()?;
+            mirror_debian(&workspace.path().join("www"))
+        })
+}
 
+/// From an empty store, she installs one host node, uses it and removes it, without root or Go.
+pub fn an_ordinary_user_manages_a_server(servers: &Servers) -> Result {
     let scratch = tempfile::tempdir()?;
     let home = Utf8PathBuf::try_from(scratch.path().to_owned())?;
-    let (addresses, endpoint) = servers.addresses();
-    let server = &addresses[0];
     fs::create_dir(home.join(".ssh"))?;
-    fs::copy(rack.join("known_hosts"), home.join(".ssh/known_hosts"))?;
-    let config = format!("User root\nHost {server}\n  ProxyJump {gate}\n");
-    fs::write(home.join(".ssh/config"), config)?;
-    let ada = User {
-        servers: &servers,
-        home,
-    };
+    fs::copy(
+        servers.directory().join("known_hosts"),
+        home.join(".ssh/known_hosts"),
+    )?;
+    fs::write(
+        home.join(".ssh/config"),
+        format!("User root\nHost {FIRST}\n  ProxyJump {GATE}\n"),
+    )?;
+    let ada = User { servers, home };
 
     ada.types(&format!(
-        "regent init --ssh {server} --endpoint {endpoint}
+        "regent init --ssh {FIRST} --endpoint {ENDPOINT}
          sed -i '/^kubernetes:/d' cluster.yaml
          echo 'kubernetes: {VERSION}' >>cluster.yaml
          regent doctor"
@@ -112,24 +111,25 @@ pub fn an_ordinary_user_manages_a_server(image: &NodeImage) -> Seen {
     )?;
 
     ada.types("regent up")?;
-    ada.sees("regent status", "server1")?;
-    ada.sees("regent kubectl get nodes", " Ready ")?;
-    ada.sees("regent exec -- regent kubectl get --raw /readyz", "ok")?;
-    ada.sees("regent ssh m1 -- hostname", "server1")?;
-    ada.sees("regent logs m1 --unit kubelet", "kubelet")?;
-    ada.sees("regent list", ".local/state/regent/labs/")?;
+    for (line, expected) in [
+        ("regent status", "server1"),
+        ("regent kubectl get nodes", " Ready "),
+        ("regent exec -- regent kubectl get --raw /readyz", "ok"),
+        ("regent ssh m1 -- hostname", "server1"),
+        ("regent logs m1 --unit kubelet", "kubelet"),
+        ("regent list", ".local/state/regent/labs/"),
+    ] {
+        contains(ada.types(line)?, expected)?;
+    }
     ada.is_refused("sudo", "regent up", "run the command without sudo")?;
+    // Her store has neither Go nor a Debian root.
     let stored = ada.types("ls .local/share/regent/store")?;
-    let is_small = !stored.contains("-go-") && !stored.contains("-root-");
-    expect(
-        is_small,
-        format!("neither Go nor a Debian root in {stored}"),
-    )?;
+    lacks(&stored, "-go-").and(lacks(&stored, "-root-"))?;
 
     ada.types("regent down")?;
-    let left = ada.types("find .local/state/regent -type f; find . ! -user ada")?;
-    expect(left.is_empty(), format!("no state, but {left}"))?;
-    servers.are_as_before()?;
-    servers.end()?;
-    Ok("an ordinary user installed, used and removed a host node through a jump host".to_owned())
+    equal(
+        ada.types("find .local/state/regent -type f; find . ! -user ada")?,
+        "",
+    )?;
+    servers.are_as_before()
 }

@@ -1,0 +1,137 @@
+//! The time to create a cluster.
+
+use std::collections::BTreeMap;
+
+use regent::config::Machine;
+
+use super::{Spread, compare, seconds};
+use crate::harness::prelude::*;
+use crate::harness::rack::systems::DEBIAN;
+use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
+use crate::scenarios::on_servers::{describe, masters};
+
+/// How often each thing is timed: `REGENT_RUNS`, or three times.
+fn runs() -> usize {
+    std::env::var("REGENT_RUNS")
+        .ok()
+        .and_then(|runs| runs.parse().ok())
+        .unwrap_or(3)
+}
+
+/// Prints the seconds of each step of `up`, of a snapshot's restore and of `down`. `REGENT_RIVAL` may hold a shell command that
+/// creates the same cluster in another way. Its runs alternate with regent's, because a machine's speed changes from hour to hour.
+pub fn time_every_step_of_up(lab: &Lab) -> Result {
+    let mut rows = BTreeMap::<String, Vec<f64>>::new();
+    for _ in 0..runs() {
+        let mut add = |name: &str, value: f64| rows.entry(name.to_owned()).or_default().push(value);
+        let available = || {
+            Machine::observe().available_memory.unwrap_or_default() as f64 / f64::from(1u32 << 30)
+        };
+        let before = available();
+        for line in lab.run("up --json")?.lines() {
+            let event: Value = line.parse()?;
+            let took = event["seconds"].as_f64().unwrap_or_default();
+            match (
+                event["event"].as_str(),
+                event["node"].as_str(),
+                event["step"].as_str(),
+            ) {
+                (Some("stepFinished"), node, Some(step)) => {
+                    add(&format!("{}: {step}", node.unwrap_or("cluster")), took);
+                }
+                (None, ..) => add("up", took),
+                _ => {}
+            }
+        }
+        add("used memory of the machine, GiB", before - available());
+        lab.run("snapshot save timed")?;
+        add(
+            "snapshot restore",
+            seconds(|| lab.run("snapshot restore timed"))?,
+        );
+        lab.run("snapshot rm timed")?;
+        add("down", seconds(|| lab.run("down"))?);
+        if let Ok(rival) = std::env::var("REGENT_RIVAL") {
+            add(
+                "rival",
+                seconds(|| {
+                    lab.shell(&format!(
+                        "cd {}; {rival}",
+                        quote(env!("CARGO_MANIFEST_DIR"))
+                    ))
+                })?,
+            );
+        }
+    }
+    for (name, values) in rows {
+        println!("{name:<44}{}", Spread::of(values));
+    }
+    Ok(())
+}
+
+pub fn five_servers_are_bare(workspace: &Workspace) -> Result<Servers> {
+    Servers::start(workspace, &[&DEBIAN; 5])
+}
+
+/// Creates and deletes a cluster on the five servers, and returns the seconds of `up`.
+fn time_up(servers: &Servers, install: &str, before_down: &str) -> Result<f64> {
+    describe(
+        servers,
+        &format!("install: {install}\n{}", masters(&[FIRST, SECOND, THIRD])),
+    )?;
+    servers.edit(
+        "workers: {count: 0}",
+        &format!("workers: {{machines: [{FOURTH}, 198.18.0.25]}}"),
+    )?;
+    let took = seconds(|| servers.run("up"))?;
+    equal(
+        servers
+            .run("kubectl get nodes --no-headers")?
+            .matches(" Ready ")
+            .count(),
+        5,
+    )?;
+    servers.on(1, before_down)?;
+    servers.run("down").map(|_| took)
+}
+
+/// The first turn fills the store's caches, and does not count.
+pub fn time_host_nodes_beside_containers(servers: &Servers) -> Result {
+    let turn = |_| {
+        Ok([
+            time_up(servers, "container", "true")?,
+            time_up(servers, "host", "true")?,
+        ])
+    };
+    let turns = (0..=runs()).map(turn).collect::<Result<Vec<_>>>()?;
+    println!("| seconds | container nodes | host nodes | ratio |");
+    let of = |kind: usize| Spread::of(turns[1..].iter().map(|turn| turn[kind]));
+    compare("up", &of(0), &of(1));
+    Ok(())
+}
+
+/// The servers already have the images, as a lab's nodes do: five copies, unpacked on two cores, would say nothing about real
+/// servers.
+pub fn time_servers_beside_a_lab(servers: &Servers) -> Result {
+    let lab = Lab::second(servers.workspace())?;
+    lab.write("loadBalancer: {on: controlPlane}\n")?;
+    time_up(
+        servers,
+        "container",
+        "cp -al /var/lib/regent-node/images /var/lib/images",
+    )?;
+    servers.share("images")?;
+    let (mut in_a_lab, mut on_servers) = (Vec::new(), Vec::new());
+    for _ in 0..runs() {
+        servers.on_all(
+            "mkdir -m 700 /var/lib/regent-node; cp -al /var/lib/images /var/lib/regent-node",
+        )?;
+        on_servers.push(time_up(servers, "container", "true")?);
+        in_a_lab.push(seconds(|| lab.run("up"))?);
+        lab.run("down")?;
+    }
+    println!("| seconds | a lab | servers | ratio |");
+    compare("up", &Spread::of(in_a_lab), &Spread::of(on_servers));
+    servers.on_all("rm -r /var/lib/images")?;
+    servers.are_as_before()
+}

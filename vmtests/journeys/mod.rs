@@ -1,0 +1,25 @@
+//! Every journey, as a table of its fixture and its steps. The order of this list is the order in which those that need the
+//! machine to themselves run.
+
+pub mod capabilities;
+mod labs;
+mod servers;
+mod slow;
+
+use crate::runner::journey::Journey;
+
+pub fn all() -> Vec<Journey> {
+    [
+        slow::release_checks(),
+        slow::benchmarks(),
+        labs::with_verdicts(),
+        servers::existing_clusters(),
+        labs::first_steps(),
+        labs::recovery(),
+        labs::features(),
+        servers::new_clusters(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}

@@ -1,0 +1,89 @@
+//! Chooses the journeys and steps of a run, and splits a suite into parts.
+
+use std::cmp::Reverse;
+use std::str::FromStr;
+
+use super::journey::{Journey, Order, Step, Suite};
+
+/// A journey, and the indexes of its steps that are to run.
+pub struct Chosen<'a> {
+    pub journey: &'a Journey,
+    pub steps: Vec<usize>,
+}
+
+impl Chosen<'_> {
+    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().map(|at| &self.journey.steps[*at])
+    }
+
+    /// The last step that needs the machine to itself.
+    pub fn last_alone(&self) -> Option<&Step> {
+        self.steps().filter(|step| step.is_alone).last()
+    }
+
+    /// The journey's share of a run's time, in seconds. Two journeys at once take about two thirds of their sum.
+    pub fn cost(&self) -> u32 {
+        self.journey.minutes * if self.last_alone().is_some() { 60 } else { 40 }
+    }
+}
+
+/// Returns the steps of these suites whose name, or whose journey's name, has one of the words; all of them without words.
+/// Adds the steps that they build on.
+pub fn choose<'a>(all: &'a [Journey], suites: &[Suite], words: &[String]) -> Vec<Chosen<'a>> {
+    let of_journey = |journey: &'a Journey| {
+        let is_named = |step: &Step| {
+            let has = |word: &String| journey.name == word || step.name.contains(word.as_str());
+            words.is_empty() || words.iter().any(has)
+        };
+        let is_wanted = |step: &Step| suites.contains(&step.suite) && is_named(step);
+        let is_needed = |at: &usize| {
+            let (step, later) = (&journey.steps[*at], &journey.steps[*at..]);
+            let builds_on_it = |other: &Step| is_wanted(other) && other.suite >= step.suite;
+            is_wanted(step)
+                || (journey.order == Order::Sequential && later.iter().any(builds_on_it))
+        };
+        let steps: Vec<_> = (0..journey.steps.len()).filter(is_needed).collect();
+        (!steps.is_empty() || is_wanted(&journey.fixture)).then_some(Chosen { journey, steps })
+    };
+    all.iter().filter_map(of_journey).collect()
+}
+
+/// One of several parts of a suite, such as `2/5`.
+#[derive(Debug, Clone, Copy)]
+pub struct Part {
+    pub number: usize,
+    pub of: usize,
+}
+
+impl FromStr for Part {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let numbers = text.split_once('/');
+        match numbers.map(|(number, of)| (number.parse(), of.parse())) {
+            Some((Ok(number), Ok(of))) if (1..=of).contains(&number) && of <= 100 => {
+                Ok(Self { number, of })
+            }
+            _ => Err("expected a part such as 2/5, of at most 100"),
+        }
+    }
+}
+
+impl Part {
+    /// Deals the journeys out, the longest first and each to the shortest part. Returns this part's, in their order.
+    pub fn select(self, mut chosen: Vec<Chosen<'_>>) -> Vec<Chosen<'_>> {
+        let mut by_cost: Vec<_> = chosen
+            .iter()
+            .map(|it| (Reverse(it.cost()), it.journey.name))
+            .collect();
+        by_cost.sort_unstable();
+        let (mut costs, mut own) = (vec![0; self.of], Vec::new());
+        for (Reverse(cost), name) in by_cost {
+            let shortest = (0..self.of).min_by_key(|part| costs[*part]).unwrap_or(0);
+            costs[shortest] += cost;
+            own.extend((shortest + 1 == self.number).then_some(name));
+        }
+        chosen.retain(|it| own.contains(&it.journey.name));
+        chosen
+    }
+}
