@@ -27,12 +27,15 @@ impl Chosen<'_> {
     }
 }
 
-/// Returns the steps of these suites whose name, or whose journey's name, has one of the words; all of them without words.
-/// Adds the steps that they build on.
+/// Returns the steps of these suites that the words select, or all of them, and the steps that they build on. A word is a
+/// journey's name, or else a part of steps' names.
 pub fn choose<'a>(all: &'a [Journey], suites: &[Suite], words: &[String]) -> Vec<Chosen<'a>> {
     let of_journey = |journey: &'a Journey| {
         let is_named = |step: &Step| {
-            let has = |word: &String| journey.name == word || step.name.contains(word.as_str());
+            let has = |word: &String| match all.iter().any(|it| it.name == word) {
+                true => journey.name == word,
+                false => step.name.contains(word.as_str()),
+            };
             words.is_empty() || words.iter().any(has)
         };
         let is_wanted = |step: &Step| suites.contains(&step.suite) && is_named(step);

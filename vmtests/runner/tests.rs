@@ -29,9 +29,10 @@ pub fn run(all: &[Journey]) -> ExitCode {
         ($($test:ident($($argument:ident)?),)+) => { $(tally.record("runner", stringify!($test), || $test($($argument)?));)+ };
     }
     use journeys::{
-        a_failure_ends_a_sequential_journey, a_kept_journey_resumes_at_its_failure,
-        a_step_brings_the_steps_that_it_builds_on, an_independent_step_starts_from_the_saved_state,
-        every_capability_has_its_proof, names_are_unique, the_long_suite_splits_into_half_hours,
+        a_failure_ends_a_sequential_journey, a_journeys_name_selects_no_other_step,
+        a_kept_journey_resumes_at_its_failure, a_step_brings_the_steps_that_it_builds_on,
+        an_independent_step_starts_from_the_saved_state, every_capability_has_its_proof,
+        names_are_unique, the_long_suite_splits_into_half_hours,
         the_page_of_what_is_tested_is_current,
     };
     run! {
@@ -44,6 +45,7 @@ pub fn run(all: &[Journey]) -> ExitCode {
         an_independent_step_starts_from_the_saved_state(),
         a_kept_journey_resumes_at_its_failure(),
         a_step_brings_the_steps_that_it_builds_on(),
+        a_journeys_name_selects_no_other_step(),
         names_are_unique(all),
         the_long_suite_splits_into_half_hours(all),
         every_capability_has_its_proof(all),

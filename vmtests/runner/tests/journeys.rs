@@ -150,6 +150,16 @@ pub fn a_step_brings_the_steps_that_it_builds_on() -> Result {
     Ok(())
 }
 
+pub fn a_journeys_name_selects_no_other_step() -> Result {
+    let mut all = [example(Order::Sequential), example(Order::Sequential)];
+    all[1].name = "first";
+    let chosen = choose(&all, &[Suite::Ci], &["first".to_owned()]);
+    equal(
+        Vec::from_iter(chosen.iter().map(|it| it.journey.name)),
+        ["first"],
+    )
+}
+
 /// A journey's name is its lab's, which is host-wide, and a step's name marks it as done.
 pub fn names_are_unique(all: &[Journey]) -> Result {
     equal(
