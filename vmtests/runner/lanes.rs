@@ -10,6 +10,7 @@ use crate::harness::bare_lab::{Running, planned};
 use crate::harness::check::Result;
 use crate::harness::state::State;
 use crate::harness::store;
+use crate::harness::workspace::Workspace;
 
 /// Runs the jobs in order. With `second_lane`, another lane takes jobs too, once all senders of that channel are dropped.
 ///
@@ -55,20 +56,31 @@ pub fn run<J: Send>(
 pub struct Anchor {
     state: State,
     plan: Plan,
+    /// Through it, the next run removes an anchor that a killed one has left.
+    workspace: Workspace,
 }
 
 impl Anchor {
     /// Records the state of the host and starts the container.
     pub fn start() -> Result<Self> {
-        let (state, plan) = (State::new()?, planned("anchor")?);
+        let workspace = Workspace::open("anchor", false)?;
+        let (state, plan) = (
+            State::at(&workspace.directories(1)?.1)?,
+            planned(workspace.name())?,
+        );
         Running::start(state.path(), &plan, store::node_image()?)?.boot(&plan.nodes[0])?;
-        Ok(Self { state, plan })
+        Ok(Self {
+            state,
+            plan,
+            workspace,
+        })
     }
 
     /// Deletes the lab and checks the host, including the shared settings that scenarios cannot check next to other labs.
     pub fn end(self) -> Result {
         self.state.down(&self.plan)?;
-        self.state.nothing_is_left()
+        self.state.nothing_is_left()?;
+        self.workspace.close()
     }
 }
 
