@@ -159,10 +159,11 @@ fn doctor_names(servers: &Servers, phrases: &[&str]) -> Result {
 
 /// Checks that `down` requires the cluster's name once its last adopted node has left, and deletes the cluster.
 fn down_needs_the_name(servers: &Servers) -> Result {
-    servers.refuses("down", USAGE, &["--i-know-this-is kubernetes"])?;
+    let consent = format!("--i-know-this-is {}", servers.workspace().name());
+    servers.refuses("down", USAGE, &[&consent])?;
     servers.refuses("down --i-know-this-is another", USAGE, &[])?;
     servers.run("kubectl get nodes")?;
-    servers.run("down --i-know-this-is kubernetes").map(drop)
+    servers.run(&format!("down {consent}")).map(drop)
 }
 
 /// Adds the key `backup` to `cluster.yaml`.

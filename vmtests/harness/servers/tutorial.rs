@@ -55,6 +55,14 @@ impl Servers {
     pub fn prepare(&self, server: usize) -> Result {
         let release = self.releases.first().ok_or("no mirrored release")?;
         self.download(self.server(server), &programs(&release.version)?)?;
+        // A cluster's name is host-wide, and two journeys run at once.
+        let name = self.workspace.name();
+        self.on(
+            server,
+            &format!(
+                "sed -i '/^kind: ClusterConfiguration/a clusterName: {name}' /root/kubeadm.yaml"
+            ),
+        )?;
         self.tutorial(server, &["prepare"]).map(drop)
     }
 

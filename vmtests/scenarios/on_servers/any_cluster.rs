@@ -179,7 +179,7 @@ pub fn an_old_kubernetes_rules_out_changes(servers: &Servers) -> Result {
         [
             "rotate ca",
             "restore",
-            "verify --target=server1 --i-know-this-is=kubernetes",
+            &format!("{} --target=server1", super::verify(servers)?),
         ]
         .into_iter()
         .try_for_each(is_refused)

@@ -31,7 +31,8 @@ pub fn kubeadm_creates_two_masters_behind_haproxy(workspace: &Workspace) -> Resu
 fn while_one_suffers(servers: &Servers, fault: &str) -> Result<Value> {
     let target = "--component kube-apiserver --target server2 --hold 25";
     let verdict = servers.verdict(&format!(
-        "verify --i-know-this-is kubernetes --fault {fault} {target}"
+        "{} --fault {fault} {target}",
+        super::verify(servers)?
     ))?;
     expect(verdict["balancing"].is_object(), &verdict["reasons"])?;
     servers.run("up").map(|_| verdict["balancing"].clone())

@@ -58,7 +58,7 @@ pub fn an_existing_cluster_is_adopted(servers: &Servers) -> Result {
     servers.refuses(
         "verify --during true",
         USAGE,
-        &["--i-know-this-is kubernetes"],
+        &["--i-know-this-is existing"],
     )?;
     servers.store("adopted")
 }
