@@ -66,16 +66,28 @@ fn commands_on_files_keep_their_keys() {
 
 #[test]
 fn commands_on_released_evidence_keep_their_keys() {
+    RELEASES
+        .into_iter()
+        .for_each(commands_on_evidence_keep_their_keys);
+}
+
+/// A result's keys depend on what the run recorded, so each release's evidence is compared with its own results.
+fn commands_on_evidence_keep_their_keys(release: &str) {
     let scratch = Scratch::new();
-    let run = scratch.evidence(RELEASES[1]);
+    let run = scratch.evidence(release);
     let run = run.as_str();
-    keeps_keys(&scratch, "verify", &["verify", "--judge", run], 0);
-    keeps_keys(
-        &scratch,
-        "report-compare",
-        &["report", "compare", run, run],
-        0,
-    );
+    for (name, args) in [
+        ("verify", &["--json", "verify", "--judge", run][..]),
+        ("report-compare", &["--json", "report", "compare", run, run]),
+    ] {
+        let output = regent(&scratch, args);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let current = printed.lines().last().unwrap().parse().unwrap();
+        let released = text(&format!("{release}json/{name}.json")).parse().unwrap();
+        let lost = lost(&released, &current);
+        assert!(lost.is_empty(), "{release}{name}: {lost:?}");
+    }
 }
 
 #[test]
