@@ -39,7 +39,7 @@ macro_rules! capabilities {
 
 capabilities! {
     "Platforms" {
-        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and by hand on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only.";
+        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and manually on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only.";
         Machines, Real, "Virtual machines without Kubernetes", "Emulated.";
         ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No add-ons, image cache, `stop`, snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
         Kvm, Never, "KVM";
@@ -51,13 +51,13 @@ capabilities! {
         Rhel, StandIn, "The RHEL family on servers", "A Debian without dpkg, and scripts for `rpm`, `dnf` and `restorecon`.";
         Arm64, StandIn, "arm64 servers", "Only their downloads. No source build for arm64 has run.";
         Hardware, Never, "Real server hardware";
-        HostedCi, Never, "The workflows for GitHub and GitLab", "`failover.sh` ran by hand in a bare Debian container, and its cache step with a local registry.";
+        HostedCi, Never, "The workflows for GitHub and GitLab", "`failover.sh` ran manually in a bare Debian container, and its cache step with a local registry.";
     }
     "Sources and versions" {
         SourceBuild, Real, "A source build of the default version";
         BuiltVersions, Real, "Every built-in version, and the upgrades between them";
         Downloads, StandIn, "Downloads from upstream", "A [local mirror](../contributing/testing.md#the-mirror) with conda-forge's Kubernetes. No test contacts dl.k8s.io, github.com or registry.k8s.io.";
-        OldestVersion, Real, "A failover on 1.31.4, 1.33.4 and 1.34.3", "With budgets of 30 s or more. A source build of 1.37.3 passed by hand. No real Kubernetes before 1.31 has run.";
+        OldestVersion, Real, "A failover on 1.31.4, 1.33.4 and 1.34.3", "With budgets of 30 s or more. A source build of 1.37.3 passed manually. No real Kubernetes before 1.31 has run.";
         DroppedPackages, StandIn, "Packages that Debian has dropped", "A local copy of the snapshot archive. No whole image was built from newer versions.";
         Bundles, Real, "Bundles and binary caches", "Debian's `docker-registry` 2.8 with TLS, tokens and redirects. Not through a proxy, and no bundle with pinned images.";
         HostedRegistries, Never, "Docker Hub and other hosted registries";

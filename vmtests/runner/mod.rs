@@ -89,7 +89,7 @@ fn missing_prerequisites() -> Option<String> {
     let missing = findings
         .into_iter()
         .filter_map(|finding| match finding.state {
-            State::Missing { what, mend } => Some(format!("{what} ({mend})")),
+            State::Missing { what, mend: fix } => Some(format!("{what} ({fix})")),
             State::Fine { .. } | State::Doubtful { .. } => None,
         });
     missing.reduce(|all, next| format!("{all}; {next}"))

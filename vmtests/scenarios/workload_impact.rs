@@ -29,7 +29,7 @@ fn application(
 }
 
 /// `shop` can move, `web` has a second replica, `pinned` waits for its node, `files` for its volume, and `db` for its
-/// old pod. The container of `sick` is killed again and again.
+/// old pod. The container of `crashing` is killed again and again.
 fn workloads() -> Vec<Value> {
     let apart = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "kubernetes.io/hostname"});
     let apart = json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}});
@@ -42,7 +42,13 @@ fn workloads() -> Vec<Value> {
         application("Deployment", "web", 2, apart, json!({})),
         application("Deployment", "pinned", 1, pinned, json!({})),
         application("Deployment", "files", 1, claim, json!({})),
-        application("Deployment", "sick", 1, json!({"nodeName": "w2"}), fails),
+        application(
+            "Deployment",
+            "crashing",
+            1,
+            json!({"nodeName": "w2"}),
+            fails,
+        ),
         application("StatefulSet", "db", 1, json!({}), json!({})),
     ]
     .concat();
@@ -100,7 +106,12 @@ pub fn a_lost_worker_shows_in_workloads(lab: &Lab) -> Result {
             "default/pinned-",
             json!({"with_node": 1}),
         ),
-        ("restarts", "pod", "default/sick-", json!({"with_node": 0})),
+        (
+            "restarts",
+            "pod",
+            "default/crashing-",
+            json!({"with_node": 0}),
+        ),
         (
             "volumes",
             "pod",
