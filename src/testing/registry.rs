@@ -179,19 +179,21 @@ impl Registry {
     /// Stops the registry, and keeps its data.
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
+            // This closes the shell's input first.
             let _ = child.wait();
         }
     }
 
     /// Starts the registry again, on the same port.
     pub fn restart(&mut self) -> Result {
+        // The registry ends when the input closes, so also when a test is killed.
+        const SERVE: &str = r#"docker-registry serve "$0" & read -r _; kill -9 $!; wait"#;
         self.stop();
         let mut append = File::options();
         let log = append.create(true).append(true).open(self.file("log"))?;
-        let mut command = Command::new("docker-registry");
-        command.arg("serve").arg(self.file("config.json"));
-        command.stdin(Stdio::null());
+        let mut command = Command::new("sh");
+        command.args(["-c", SERVE]).arg(self.file("config.json"));
+        command.stdin(Stdio::piped());
         command.stdout(log.try_clone()?).stderr(log);
         let child = inside(&self.options, || command.spawn());
         self.child = Some(child.map_err(|error| format!("docker-registry: {error}"))?);
