@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::fs;
 use std::mem::discriminant;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -10,7 +12,8 @@ use serde_json::Value;
 pub(crate) fn check(name: &str, output: &str) -> Result<(), Box<dyn Error>> {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released");
     let files = [".", "97d9e291"].map(|release| format!("{directory}/{release}/json/{name}.json"));
-    let released = Vec::from_iter(files.iter().flat_map(std::fs::read_to_string));
+    let files = files.iter().filter(|file| Path::new(file).exists());
+    let released: Vec<_> = files.map(fs::read_to_string).collect::<Result<_, _>>()?;
     if released.is_empty() {
         return Err(format!("no release has the result {name}").into());
     }
