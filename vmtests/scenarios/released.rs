@@ -28,9 +28,13 @@ fn binary(release: &str) -> Result<Utf8PathBuf> {
         trap 'rm -rf "$source"' EXIT
         git archive "$1" | tar -x -C "$source"
         cd "$source"
-        CARGO_PROFILE_DEV_DEBUG=false "$3" build --locked --bin regent --target-dir target
+        export RUSTC="$(dirname "$3")/rustc" CARGO_PROFILE_DEV_DEBUG=false
+        "$3" build --quiet --locked --bin regent --target-dir target
         mv target/debug/regent "$2""#;
     let path = Utf8Path::new(crate::harness::third_party::CACHE).join(format!("regent-{release}"));
+    // Both lanes may need it at once.
+    let lock = fs::File::create(path.with_extension("lock"))?;
+    lock.lock()?;
     if !path.exists() {
         let mut build = Command::new("sh");
         build
