@@ -206,7 +206,8 @@ impl Fixture for Lab {
                 self.home,
                 self.state.path()
             );
-            std::mem::forget(self);
+            // Dropping it would delete the lab.
+            std::mem::forget(self.state);
         }
         Ok(is_kept)
     }
