@@ -36,6 +36,13 @@ pub fn fill() -> Result {
     Ok(())
 }
 
+/// Builds what a user's `cluster.yaml` needs, for a rack or a simulated host, which reach no source.
+pub fn fill_for(user: &impl Regent, workspace: &Workspace) -> Result {
+    let builder = Lab::second(workspace)?;
+    builder.put("cluster.yaml", user.text()?)?;
+    builder.run_for_hours("store build")
+}
+
 /// Builds the parts of host nodes and of their backups, because a rack reaches no source.
 pub fn fill_for_host_nodes() -> Result {
     const FILE: &str = "\

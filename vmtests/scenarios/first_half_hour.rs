@@ -107,10 +107,7 @@ pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
     user.types("regent init")?;
     let lab = &user.host.lab;
     lab.edit("name: demo", &format!("name: {}", lab.name()))?;
-    // The simulated host cannot download the sources of the add-ons.
-    let builder = Lab::second(workspace)?;
-    builder.put("cluster.yaml", lab.text()?)?;
-    builder.run_for_hours("store build")?;
+    store::fill_for(lab, workspace)?;
 
     user.types("sudo regent up")?;
     equal(

@@ -5,6 +5,7 @@ use crate::harness::prelude::*;
 use crate::harness::rack::SWITCH;
 use crate::harness::rack::systems::{DEBIAN, LIKE_UBUNTU, OLDER_DEBIAN};
 use crate::harness::servers::{ENDPOINT, FIRST, SECOND, Servers, THIRD};
+use crate::harness::store;
 use crate::scenarios::bare_labs::LEFT_FROZEN;
 use crate::scenarios::versions::newest;
 
@@ -167,7 +168,6 @@ pub fn servers_are_load_balancers(servers: &Servers) -> Result {
 /// Each server's node is recreated from the new version's image.
 pub fn container_nodes_are_upgraded_under_load(servers: &Servers) -> Result {
     let [old, new] = newest()?.map(|version| version.to_string());
-    let builder = Lab::second(servers.workspace())?;
     for version in [&new, &old] {
         describe(
             servers,
@@ -176,9 +176,7 @@ pub fn container_nodes_are_upgraded_under_load(servers: &Servers) -> Result {
                 masters(&[FIRST, SECOND, THIRD])
             ),
         )?;
-        // The rack reaches no mirror.
-        builder.put("cluster.yaml", servers.text()?)?;
-        builder.run_for_hours("store build")?;
+        store::fill_for(servers, servers.workspace())?;
     }
     servers.run("up")?;
     servers.edit(&old, &new)?;
