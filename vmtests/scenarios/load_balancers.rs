@@ -7,7 +7,7 @@ use crate::harness::prelude::*;
 const SETTLE: &str = r#"set -e
 settle() {
     tries=0
-    until now=$(regent status | sed -n 's/^endpoint .* which \(.*\) has$/\1/p') && case $now in '' | *' '*) false ;; esac; do
+    until now=$(regent status --json | jq -r '.endpoint.holders // [] | join(" ")') && case $now in '' | *' '*) false ;; esac; do
         [ $((tries += 1)) -lt 40 ] || { echo "expected one holder of the address, not '$now'" >&2; exit 1; }
         sleep 0.5
     done
