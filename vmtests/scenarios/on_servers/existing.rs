@@ -3,6 +3,7 @@
 use super::faults::faults_inside_end_by_themselves;
 use super::{PROCESSES, add_two_more, adopt, is_of, reach_services, remove_the_first, under_load};
 use crate::harness::prelude::*;
+use crate::harness::regent::RECOVERED;
 use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
 use crate::harness::verdicts::no_request_failed;
 
@@ -135,10 +136,17 @@ pub fn the_lost_first_node_is_replaced(servers: &Servers) -> Result {
 }
 
 pub fn plain_kubeadm_upgrades_regents_nodes(servers: &Servers) -> Result {
-    let verbs = [(2, "apply"), (3, "node"), (4, "node")];
-    verbs
-        .into_iter()
-        .try_for_each(|(server, verb)| servers.upgrade_by_hand(server, RELEASES[2], verb))
+    /// A static pod's UID is a hash of its Go struct, so this release's kubelet recreates the pods soon after it starts.
+    const HAS_RECREATED_ITS_PODS: &str = "\
+        pgrep --oldest --list-name --exact 'kubelet|etcd|kube-apiserver' | grep kubelet
+        kubectl --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /readyz";
+    for (server, verb) in [(2, "apply"), (3, "node"), (4, "node")] {
+        servers.upgrade_by_hand(server, RELEASES[2], verb)?;
+        eventually_within(RECOVERED, || {
+            servers.as_admin(server, HAS_RECREATED_ITS_PODS)
+        })?;
+    }
+    Ok(())
 }
 
 /// kubeadm has replaced CoreDNS's Deployment, so `up` may spread its pods again. It must leave the control plane alone.
