@@ -1,5 +1,4 @@
-//! Every journey, as a table of its fixture and its steps. The order of this list is the order in which those that need the
-//! machine to themselves run.
+//! Every journey, as a table of its fixture and its steps.
 
 pub mod capabilities;
 mod labs;

@@ -92,7 +92,8 @@ type Run = Box<dyn Fn(&Journey, &[usize], &Workspace, &dyn Observer) + Send + Sy
 pub struct Journey {
     /// It also names the journey's lab, so it must be a short DNS label.
     pub name: &'static str,
-    /// Roughly how long it takes alone on two cores, without release checks if it has other steps.
+    /// How long it takes in the long suite on two cores: beside another journey, unless it has a step that runs alone. For a
+    /// journey outside that suite, this is an estimate.
     pub minutes: u32,
     pub order: Order,
     pub fixture: Step,

@@ -119,7 +119,10 @@ fn run_all(chosen: Vec<Chosen<'_>>, options: &Options, tally: &Tally) -> Result 
     let (mut alone, mut others): (Vec<_>, Vec<_>) =
         chosen.into_iter().partition(|it| it.last_alone().is_some());
     // The second lane starts as soon as the last of these has no further step that must run alone.
-    let last = alone.pop_if(|_| !others.is_empty());
+    let last = match others.is_empty() {
+        true => None,
+        false => selection::take_longest_tail(&mut alone),
+    };
     lanes::run(
         alone.into_iter().map(|it| (it, None)).collect(),
         None,

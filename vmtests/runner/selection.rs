@@ -21,10 +21,23 @@ impl Chosen<'_> {
         self.steps().filter(|step| step.is_alone).last()
     }
 
-    /// The journey's share of a run's time, in seconds. Two journeys at once take about two thirds of their sum.
+    /// The journey's share of a run's time, in seconds.
     pub fn cost(&self) -> u32 {
-        self.journey.minutes * if self.last_alone().is_some() { 60 } else { 40 }
+        self.journey.minutes * if self.last_alone().is_some() { 60 } else { 30 }
     }
+
+    /// The seconds after the last step that runs alone, if all steps take equally long.
+    fn tail(&self) -> usize {
+        let steps = self.steps.iter().map(|at| &self.journey.steps[*at]);
+        let tail = steps.rev().take_while(|step| !step.is_alone).count();
+        self.cost() as usize * tail / self.journey.steps.len()
+    }
+}
+
+/// Takes out the journey with the most to do after its last step that runs alone. The second lane can work meanwhile.
+pub fn take_longest_tail<'a>(alone: &mut Vec<Chosen<'a>>) -> Option<Chosen<'a>> {
+    let at = (0..alone.len()).max_by_key(|at| alone[*at].tail())?;
+    Some(alone.remove(at))
 }
 
 /// Returns the steps of these suites that the words select, or all of them, and the steps that they build on. A word is a

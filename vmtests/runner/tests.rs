@@ -33,7 +33,7 @@ pub fn run(all: &[Journey]) -> ExitCode {
         a_kept_journey_resumes_at_its_failure, a_step_brings_the_steps_that_it_builds_on,
         an_independent_step_starts_from_the_saved_state, every_capability_has_its_proof,
         names_are_unique, the_long_suite_splits_into_half_hours,
-        the_page_of_what_is_tested_is_current,
+        the_page_of_what_is_tested_is_current, the_second_lane_starts_beside_the_longest_tail,
     };
     run! {
         only_void_runs_are_retried(),
@@ -46,6 +46,7 @@ pub fn run(all: &[Journey]) -> ExitCode {
         a_kept_journey_resumes_at_its_failure(),
         a_step_brings_the_steps_that_it_builds_on(),
         a_journeys_name_selects_no_other_step(),
+        the_second_lane_starts_beside_the_longest_tail(),
         names_are_unique(all),
         the_long_suite_splits_into_half_hours(all),
         every_capability_has_its_proof(all),

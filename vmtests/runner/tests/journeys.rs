@@ -10,7 +10,7 @@ use crate::harness::check::{Result, equal, expect};
 use crate::harness::workspace::Workspace;
 use crate::journeys::capabilities::{self, Basis, ROWS};
 use crate::runner::journey::{Fixture, Journey, Observer, Order, Step, Suite, journey};
-use crate::runner::selection::{Part, choose};
+use crate::runner::selection::{Part, choose, take_longest_tail};
 
 thread_local! {
     static LOG: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -158,6 +158,16 @@ pub fn a_journeys_name_selects_no_other_step() -> Result {
         Vec::from_iter(chosen.iter().map(|it| it.journey.name)),
         ["first"],
     )
+}
+
+pub fn the_second_lane_starts_beside_the_longest_tail() -> Result {
+    let mut all = [example(Order::Sequential), example(Order::Sequential)];
+    all[1].name = "short";
+    all[0].steps[0].is_alone = true;
+    all[1].steps[1].is_alone = true;
+    let mut alone = choose(&all, &[Suite::Ci, Suite::Long], &[]);
+    let last = take_longest_tail(&mut alone).ok_or("no journey")?;
+    equal((last.journey.name, alone.len()), ("example", 1))
 }
 
 /// A journey's name is its lab's, which is host-wide, and a step's name marks it as done.
