@@ -139,12 +139,10 @@ pub fn plain_kubeadm_upgrades_regents_nodes(servers: &Servers) -> Result {
     /// A static pod's UID is a hash of its Go struct, so this release's kubelet recreates the pods soon after it starts.
     const HAS_RECREATED_ITS_PODS: &str = "\
         pgrep --oldest --list-name --exact 'kubelet|etcd|kube-apiserver' | grep kubelet
-        kubectl --server https://127.0.0.1:6443 --tls-server-name kubernetes get --raw /readyz";
+        kubectl --kubeconfig /etc/kubernetes/scheduler.conf get --raw /readyz";
     for (server, verb) in [(2, "apply"), (3, "node"), (4, "node")] {
         servers.upgrade_by_hand(server, RELEASES[2], verb)?;
-        eventually_within(RECOVERED, || {
-            servers.as_admin(server, HAS_RECREATED_ITS_PODS)
-        })?;
+        eventually_within(RECOVERED, || servers.on(server, HAS_RECREATED_ITS_PODS))?;
     }
     Ok(())
 }
