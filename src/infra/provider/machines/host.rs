@@ -157,7 +157,7 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<String> {
-        let script = format!("set -- {}\n{SCRIPT}", quoted(function));
+        let script = super::machine::with_call(SCRIPT, &quoted(function));
         self.run(doing, &script, input)
     }
 

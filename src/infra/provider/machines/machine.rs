@@ -130,7 +130,7 @@ impl Machine {
             }
         }
         match &*shell {
-            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &format!("set -- {function}\n{script}"))?),
+            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &with_call(script, function))?),
             Shell::None | Shell::Unreached(..) => Err(ProviderError::Dropped),
         }
     }
@@ -163,8 +163,9 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<()> {
-        let script = format!("exec >/dev/null\nset -- {}\n{SCRIPT}", quoted(function));
-        self.run(doing, &script, input).map(drop)
+        let script = with_call(SCRIPT, &quoted(function));
+        self.run(doing, &format!("exec >/dev/null\n{script}"), input)
+            .map(drop)
     }
 
     /// Runs a script with `input` writing its standard input, and returns its output. There is no timeout.
@@ -265,5 +266,10 @@ pub fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -
 
 #[cfg(test)]
 mod login_tests;
+/// Returns a script that calls one of its functions. `function` has the name and the quoted arguments.
+pub(super) fn with_call(script: &str, function: &str) -> String {
+    format!("set -- {function}\n{script}")
+}
+
 #[cfg(test)]
 mod tests;

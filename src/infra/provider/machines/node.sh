@@ -371,8 +371,7 @@ unpack() {
 
 # Ends whoever still takes an image for a regent that is gone. Each such call of this script is a process group, by a login of its own.
 stop_receiving() {
-	for call in $(grep -lszF "home=$home" /proc/[0-9]*/cmdline); do
-		sed -zn 5p "$call" 2>/dev/null | grep -qzxE 'receive|keep|open|use_up|fetch' || continue
+	for call in $(grep -lszxF "REGENT_RECEIVER=$home" /proc/[0-9]*/environ); do
 		read -r _ _ _ _ group _ 2>/dev/null <"${call%/*}/stat" || continue
 		kill -KILL "-$group" 2>/dev/null || true
 	done
@@ -567,4 +566,6 @@ sweep() {
 	rm -rf $home
 }
 
+# By this, stop_receiving finds their processes.
+case ${1:-} in receive | keep | open | use_up | fetch) export REGENT_RECEIVER=$home ;; esac
 "$@"

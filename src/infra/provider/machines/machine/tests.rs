@@ -1,5 +1,6 @@
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, Stdio};
 
 use regent_store as store;
@@ -147,6 +148,31 @@ fn a_sweep_removes_set_aside_disks() {
     // The unit refuses to stop until its file is removed and reloaded.
     let (_, then) = told.split_once("daemon-reload\n").unwrap();
     assert!(then.starts_with("stop nobodys.service\n"), "{told}");
+}
+
+/// A receiver outlives a killed `up`, and would write into the directory that `down` removes.
+#[test]
+fn a_sweep_ends_a_receiver() {
+    let scratch = tempfile::tempdir().unwrap();
+    let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+    let (image, home) = (scratch.join("image"), scratch.join("home"));
+    fs::create_dir(&image).unwrap();
+    fs::write(image.join("file"), file()).unwrap();
+    let stream = store::archive(&image).output().unwrap().stdout;
+    let script = SCRIPT.replace("home=/var/lib/regent-node", &format!("home={home}"));
+    let mut receiver = Command::new("sh")
+        .args(["-c", &with_call(&script, "receive image ''")])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()
+        .unwrap();
+    let input = receiver.stdin.as_mut().unwrap();
+    input.write_all(&stream[..200_000]).unwrap();
+
+    calls(&home, "sweep");
+    assert_eq!(receiver.wait().unwrap().signal(), Some(9));
+    assert!(!home.exists());
 }
 
 /// An interrupted certificate renewal may have removed `kubelet.conf`. The server is still a node then.
