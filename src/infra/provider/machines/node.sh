@@ -316,6 +316,8 @@ make() {
 	if [ -z "$images" ]; then mkdir var/containerd; else
 		# By hard links, but for what is written into.
 		cp -al "$images" var/containerd
+		# uutils 0.0.30 gives every directory the mode 700, so containers without root could not read their own files.
+		(cd "$images" && find . -type d -print0 | tar --null --no-recursion --numeric-owner -T - -cf -) | tar -C var/containerd -xf -
 		for database in $1; do
 			rm var/containerd/"$database"
 			cp -p "$images/$database" var/containerd/"$database"
