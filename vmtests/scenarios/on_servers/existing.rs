@@ -141,8 +141,10 @@ pub fn plain_kubeadm_upgrades_regents_nodes(servers: &Servers) -> Result {
         pgrep --oldest --list-name --exact 'kubelet|etcd|kube-apiserver' | grep kubelet
         kubectl --kubeconfig /etc/kubernetes/scheduler.conf get --raw /readyz";
     for (server, verb) in [(2, "apply"), (3, "node"), (4, "node")] {
-        servers.upgrade_by_hand(server, RELEASES[2], verb)?;
-        eventually_within(RECOVERED, || servers.on(server, HAS_RECREATED_ITS_PODS))?;
+        servers.workspace().once(&format!("upgrade-{server}"), || {
+            servers.upgrade_by_hand(server, RELEASES[2], verb)?;
+            eventually_within(RECOVERED, || servers.on(server, HAS_RECREATED_ITS_PODS)).map(drop)
+        })?;
     }
     Ok(())
 }
