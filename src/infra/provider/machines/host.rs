@@ -23,6 +23,7 @@ use regent_model::plan::NodePlan;
 use regent_store::{self as store, image::HostPart};
 
 use super::image_bundle::ImageBundle;
+use super::machine::with_arguments;
 use super::nodes::Inner;
 use super::pack::pack;
 use super::{DomainState, Machine, ProviderError};
@@ -157,7 +158,7 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<String> {
-        let script = super::machine::with_call(SCRIPT, &quoted(function));
+        let script = with_arguments(SCRIPT, &quoted(function));
         self.run(doing, &script, input)
     }
 

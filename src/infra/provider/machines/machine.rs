@@ -130,7 +130,7 @@ impl Machine {
             }
         }
         match &*shell {
-            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &with_call(script, function))?),
+            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &with_arguments(script, function))?),
             Shell::None | Shell::Unreached(..) => Err(ProviderError::Dropped),
         }
     }
@@ -163,7 +163,7 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<()> {
-        let script = with_call(SCRIPT, &quoted(function));
+        let script = with_arguments(SCRIPT, &quoted(function));
         self.run(doing, &format!("exec >/dev/null\n{script}"), input)
             .map(drop)
     }
@@ -256,7 +256,8 @@ pub fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -
     let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
     // Other operators of this cluster have other keys, and get another directory.
     let whose = &Sha256::of(public.as_bytes()).to_string()[..16];
-    let script = format!("set -- {whose} {} {}\n{SERVE}", private.len(), public.len());
+    let arguments = format!("{whose} {} {}", private.len(), public.len());
+    let script = with_arguments(SERVE, &arguments);
     Transport {
         preamble: [private, public].concat().into_bytes(),
         foreign_shell: true,
@@ -264,12 +265,12 @@ pub fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -
     }
 }
 
-#[cfg(test)]
-mod login_tests;
-/// Returns a script that calls one of its functions. `function` has the name and the quoted arguments.
-pub(super) fn with_call(script: &str, function: &str) -> String {
-    format!("set -- {function}\n{script}")
+/// Returns the script with these quoted arguments.
+pub(super) fn with_arguments(script: &str, arguments: &str) -> String {
+    format!("set -- {arguments}\n{script}")
 }
 
+#[cfg(test)]
+mod login_tests;
 #[cfg(test)]
 mod tests;

@@ -161,7 +161,7 @@ fn a_sweep_ends_a_receiver() {
     let stream = store::archive(&image).output().unwrap().stdout;
     let script = SCRIPT.replace("home=/var/lib/regent-node", &format!("home={home}"));
     let mut receiver = Command::new("sh")
-        .args(["-c", &with_call(&script, "receive image ''")])
+        .args(["-c", &with_arguments(&script, "receive image ''")])
         .stdin(Stdio::piped())
         .stderr(Stdio::null())
         .process_group(0)
