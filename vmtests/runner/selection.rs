@@ -12,13 +12,13 @@ pub struct Chosen<'a> {
 }
 
 impl Chosen<'_> {
-    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+    pub fn steps(&self) -> impl DoubleEndedIterator<Item = &Step> {
         self.steps.iter().map(|at| &self.journey.steps[*at])
     }
 
     /// The last step that needs the machine to itself.
     pub fn last_alone(&self) -> Option<&Step> {
-        self.steps().filter(|step| step.is_alone).last()
+        self.steps().rfind(|step| step.is_alone)
     }
 
     /// The journey's share of a run's time, in seconds.
@@ -28,8 +28,7 @@ impl Chosen<'_> {
 
     /// The seconds after the last step that runs alone, if all steps take equally long.
     fn tail(&self) -> usize {
-        let steps = self.steps.iter().map(|at| &self.journey.steps[*at]);
-        let tail = steps.rev().take_while(|step| !step.is_alone).count();
+        let tail = self.steps().rev().take_while(|step| !step.is_alone).count();
         self.cost() as usize * tail / self.journey.steps.len()
     }
 }
