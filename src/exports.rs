@@ -13,12 +13,12 @@ pub mod config {
         HttpUrl, HypervisorSpec, ImageCacheMode, Install, Ipv6Range, Jump, KubeProxyMode,
         KubeadmSpec, KubeconfigSpec, KubernetesVersion, LedgerSpec, Limit, LoadBalancerSpec,
         Loaded, MAX_BYTES, Machine, MachineAddress, MachineSpec, Memory, MountSpec, NetworkSpec,
-        NodeFileSpec, NodeGroup, NodeLabels, Overrides, PackageSource, Period, PodNetwork,
-        PortMapping, PortTarget, RELOAD_FLAG, Recipient, Registries, RegistryMirror, RegistrySpec,
-        RegistryTls, RemoteUri, SECRETS_FLAG, SecretsCipher, ServiceBudgets, Severity, Source,
-        SourceSettings, SshSpec, TEMPLATE, Taint, Tuning, UpgradeSpec, UpgradeStrategy, ValueError,
-        VerifySpec, Versions, VolumeSpec, WorkerSpec, json_schema, load, load_with,
-        reference_markdown, text,
+        NodeFileSpec, NodeGroup, NodeLabels, Overrides, PackageSource, Period, PodFailover,
+        PodNetwork, PortMapping, PortTarget, RELOAD_FLAG, Recipient, Registries, RegistryMirror,
+        RegistrySpec, RegistryTls, RemoteUri, SECRETS_FLAG, SecretsCipher, ServiceBudgets,
+        Severity, Source, SourceSettings, SshSpec, TEMPLATE, Taint, Tuning, UpgradeSpec,
+        UpgradeStrategy, ValueError, VerifySpec, Versions, VolumeSpec, WorkerSpec, json_schema,
+        load, load_with, reference_markdown, text,
     };
 
     /// The address layout of nodes, and well-known ports and paths.

@@ -194,8 +194,8 @@ fn every_key_sets_only_its_own_value() {
         changed.sort();
         changed.dedup();
         changed.retain(|path| read.get(*path) != by_default.get(*path));
-        // The budgets that the file does not give are the tuning's.
-        if path == "loadBalancer.tuning" {
+        // The budgets that the file does not give follow the timers.
+        if path == "loadBalancer.tuning" || path == "podFailover" {
             changed.retain(|path| !path.starts_with("budgets."));
         }
         assert_eq!(changed, [path]);
@@ -250,6 +250,23 @@ fn budget_defaults_follow_the_tuning() {
     assert_eq!(stock.len(), 12);
     for (key, value) in stock {
         assert_eq!(read[&format!("budgets.{key}")], value, "{key}");
+    }
+}
+
+#[test]
+fn pod_failover_decides_only_the_budgets_of_nodes_and_pods() {
+    for (tuning, pods, write_outage, pods_elsewhere) in [
+        ("fast", "stock", "3s", "6m"),
+        ("kubeadm-docs", "fast", "20s", "40s"),
+    ] {
+        let read = read_as(&json!({
+            "apiVersion": "regent/v1",
+            "name": "demo",
+            "loadBalancer": {"tuning": tuning},
+            "podFailover": pods,
+        }));
+        assert_eq!(read["budgets.writeOutage"], write_outage);
+        assert_eq!(read["budgets.podsElsewhere"], pods_elsewhere);
     }
 }
 

@@ -7,7 +7,9 @@ use regent_infra::lab::{LabPaths, Record};
 use regent_infra::site::Site;
 use regent_model::config::Endpoint;
 use regent_model::name::NodeName;
-use regent_model::plan::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Plan, Reach, difference};
+use regent_model::plan::{
+    Change, ENCRYPTION, ENDPOINT, KUBERNETES, POD_FAILOVER, Plan, Reach, TUNING, difference,
+};
 
 use crate::actions::dispatch::Reconciler;
 use crate::actions::{endpoint, node_settings, outside_dns, server_defaults};
@@ -113,7 +115,8 @@ fn impossible_changes(
 
 /// Whether a key of `cluster.yaml` is fixed when a node is created.
 fn is_fixed_at_creation(key: &str) -> bool {
-    key.ends_with("memory") || key.ends_with("cpus") || key.starts_with("kubeadm.")
+    let is_timer = [TUNING, POD_FAILOVER].contains(&key);
+    is_timer || key.ends_with("memory") || key.ends_with("cpus") || key.starts_with("kubeadm.")
 }
 
 /// Brings the cluster to the site's plan, and records that plan as the final one.

@@ -38,18 +38,16 @@ pub fn damaged_state_files_are_named_and_kept(lab: &Lab) -> Result {
     Ok(())
 }
 
-/// Writes `tuned.yaml`, with a change that a running cluster does not support.
-fn write_other_tuning(lab: &Lab) -> Result {
-    lab.put(
-        "tuned.yaml",
-        lab.text()? + "loadBalancer: {tuning: kubeadm-docs}\n",
-    )
-}
-
 pub fn an_unsupported_change_is_refused_by_its_key(lab: &Lab) -> Result {
-    write_other_tuning(lab)?;
-    lab.refuses("-f tuned.yaml up", USAGE, &["loadBalancer.tuning"])?;
-    contains(lab.run("-f tuned.yaml status")?, "fast → kubeadm-docs")
+    lab.put(
+        "other.yaml",
+        lab.text()? + "network: {dnsDomain: other.example}\n",
+    )?;
+    lab.refuses("-f other.yaml up", USAGE, &["network.dnsDomain"])?;
+    contains(
+        lab.run("-f other.yaml status")?,
+        "cluster.local → other.example",
+    )
 }
 
 /// When `cluster.yaml` has an extra node, commands still work on the running cluster and report the difference.
@@ -114,7 +112,10 @@ pub fn a_killed_verification_leaves_a_known_fault(lab: &Lab) -> Result {
 
 /// Starts a verification and waits until it has cut w1. A run that ends void before its fault is retried.
 fn verify_until_the_cut(lab: &Lab) -> Result<Background> {
-    write_other_tuning(lab)?;
+    lab.put(
+        "tuned.yaml",
+        lab.text()? + "loadBalancer: {tuning: kubeadm-docs}\n",
+    )?;
     let mut retries = Retries::default();
     loop {
         // A test run in the background may ignore SIGHUP, and its children would inherit that.

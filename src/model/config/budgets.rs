@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::KubernetesVersion;
-use super::choice::Tuning;
+use super::choice::{PodFailover, Tuning};
 use super::diagnostic::ValueError;
 use super::rule::{Spelling, optional_word, serde_as_text, word};
 use super::section::{Key, Section, section};
@@ -96,6 +96,23 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
 }
 
 impl Budgets {
+    /// Replaces the defaults that depend on the timers of nodes and pods, if the file names a pod failover.
+    pub(super) fn with_pod_failover(self, pods: Option<PodFailover>) -> Self {
+        let defaults = match pods {
+            None => return self,
+            Some(PodFailover::Fast) => Self::of(Tuning::Fast),
+            Some(PodFailover::Stock) => Self::of(Tuning::KubeadmDocs),
+        };
+        Self {
+            cluster_dns_silence: defaults.cluster_dns_silence,
+            pod_service_silence: defaults.pod_service_silence,
+            pods_elsewhere: defaults.pods_elsewhere,
+            node_ready: defaults.node_ready,
+            node_serving: defaults.node_serving,
+            ..self
+        }
+    }
+
     /// Whether a budget limits a measurement of the client-go probe.
     #[doc(hidden)]
     pub fn needs_client_go(self) -> bool {

@@ -70,7 +70,7 @@ pub enum ApiVersion {
 
 words!(ApiVersion, "a version of this file's format", "regent/v1" => Self::V1);
 
-/// The failure detection timers of all components.
+/// The timers that decide how soon the API serves again after a control-plane node is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Tuning {
     /// `fast`: regent's settings, measured; see `docs/failure-model.md`.
@@ -83,13 +83,28 @@ pub enum Tuning {
 }
 
 impl Tuning {
-    /// Whether it has the settings of `fast`.
-    pub(crate) fn is_fast(self) -> bool {
-        matches!(self, Self::Fast | Self::Fastest)
+    /// The pod failover of a file that does not name one.
+    pub(crate) fn pod_failover(self) -> PodFailover {
+        match self {
+            Self::Fast | Self::Fastest => PodFailover::Fast,
+            Self::KubeadmDocs => PodFailover::Stock,
+        }
     }
 }
 
 words!(Tuning, "a tuning", "fast" => Self::Fast, "fastest" => Self::Fastest, "kubeadm-docs" => Self::KubeadmDocs);
+
+/// The timers that decide how soon pods leave a lost node, and how soon a crashed container restarts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum PodFailover {
+    /// `fast`: pods move after about 30 s.
+    Fast,
+    /// `stock`: Kubernetes' defaults. Pods move after about six minutes.
+    Stock,
+}
+
+words!(PodFailover, "a pod failover", "fast" => Self::Fast, "stock" => Self::Stock);
 
 /// How connections to a registry are secured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -241,7 +241,7 @@ impl Component {
     }
 }
 
-/// The flags that `tuning: fast` and `fastest` set.
+/// The flags that `podFailover: fast` sets.
 const TIMERS: [&str; 4] = [
     "default-not-ready-toleration-seconds",
     "default-unreachable-toleration-seconds",
@@ -251,10 +251,12 @@ const TIMERS: [&str; 4] = [
 
 /// Refuses flags that another key controls, and an encryption configuration that nothing would put on the nodes.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+    let implied = spec.load_balancer.tuning.pod_failover();
+    let has_fast_pods = spec.pod_failover.unwrap_or(implied) == super::PodFailover::Fast;
     let why_not = |flag: &str| {
         let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
-        if TIMERS.contains(&flag) && spec.load_balancer.tuning.is_fast() {
-            Some("`loadBalancer.tuning` sets it, unless the tuning is `kubeadm-docs`")
+        if TIMERS.contains(&flag) && has_fast_pods {
+            Some("regent sets it, unless the file has `podFailover: stock`")
         } else if is_of_key && !spec.encryption.secrets.is_none() {
             Some("`encryption.secrets` sets it")
         } else if is_of_key && (!spec.on_machines() || !spec.network.cni.is_users()) {

@@ -59,8 +59,8 @@ pub use checks::{CheckOrigin, CheckSpec, HostPort, HttpUrl, LedgerSpec};
 pub use checks::{MAX_CHECK_NAME, load_checks, without_credentials};
 pub use choice::{
     ApiVersion, Architecture, BalancerNodes, CertificateMode, Connect, Consent, Driver,
-    DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodNetwork,
-    RegistryTls, SecretsCipher, Source, Tuning, UpgradeStrategy,
+    DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodFailover,
+    PodNetwork, RegistryTls, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use dual_stack::Ipv6Range;

@@ -87,7 +87,8 @@ pub fn reference_markdown() -> String {
         .collect();
     let _ = writeln!(
         page,
-        "\nWith `tuning: kubeadm-docs` the defaults are {}.",
+        "\n`podFailover` decides the defaults of `clusterDnsSilence`, `podServiceSilence`, `podsElsewhere`, `nodeReady` and \
+         `nodeServing`. With `tuning: kubeadm-docs` the defaults are {}.",
         stock.join(", ")
     );
     page

@@ -13,7 +13,7 @@ use super::budgets::Budgets;
 use super::checks::{CheckSpec, checks};
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
-    ImageCacheMode, Install, PackageSource, PodNetwork, SecretsCipher, Source, Tuning,
+    ImageCacheMode, Install, PackageSource, PodFailover, PodNetwork, SecretsCipher, Source, Tuning,
     UpgradeStrategy,
 };
 use super::dual_stack::{self, Ipv6Range, ipv6_half};
@@ -29,7 +29,8 @@ use super::node_labels::{NodeLabels, labels_by_node};
 use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
-    at_least, cluster_name, cpus, directory, ipv4_range, nested, switch, timeout, whole, word,
+    at_least, cluster_name, cpus, directory, ipv4_range, nested, optional_word, switch, timeout,
+    whole, word,
 };
 use super::section::{Key, Section, section};
 use super::source::DownloadsSpec;
@@ -92,6 +93,9 @@ section! {
         workers "workers": WorkerSpec = WorkerSpec::defaults(), nested();
         /// The layer-4 load balancers in front of the API servers.
         load_balancer "loadBalancer": LoadBalancerSpec = LoadBalancerSpec::defaults(), nested();
+        /// How soon pods leave a lost node: after about 30 s with `fast`, or after Kubernetes' six minutes with `stock`.
+        /// The default is `stock` with `loadBalancer.tuning: kubeadm-docs`, and otherwise `fast`. A change recreates no node.
+        pod_failover "podFailover": Option<PodFailover> = None, optional_word(), omit "Option::is_none";
         /// Address ranges, DNS and the CNI plugin.
         network "network": NetworkSpec = NetworkSpec::defaults(), nested(), write "dual_stack::write";
         /// The lab's entry in your kubeconfig.
@@ -141,7 +145,7 @@ section! {
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
         /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast` and `fastest`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
-            from |spec| Budgets::of(spec.load_balancer.tuning);
+            from |spec| Budgets::of(spec.load_balancer.tuning).with_pod_failover(spec.pod_failover);
     }
 }
 
@@ -291,10 +295,10 @@ section! {
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
         /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 1, cpus(1..=64);
-        /// The failure detection timers of all components. `fast` uses regent's measured settings. `fastest` also
-        /// shortens etcd's elections and the controllers' leases, and takes a dead API server out of the `kubernetes`
-        /// Service. `kubeadm-docs` uses the example in kubeadm's high availability guide and the default Kubernetes
-        /// timers.
+        /// How soon the API serves again after a control-plane node is lost. `fast` uses regent's measured settings for
+        /// haproxy. `fastest` also shortens etcd's elections and the controllers' leases, and takes a dead API server out
+        /// of the `kubernetes` Service. `kubeadm-docs` uses the example in kubeadm's high availability guide. It also
+        /// decides the default of `podFailover`. A change recreates no node.
         tuning "tuning": Tuning = Tuning::default(), word();
     }
 }

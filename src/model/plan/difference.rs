@@ -23,6 +23,12 @@ pub const KUBERNETES: &str = "kubernetes";
 /// The key of a [`Change`] of the encryption provider for Secrets.
 pub const ENCRYPTION: &str = "encryption.secrets";
 
+/// The key of a [`Change`] of the control plane's timers.
+pub const TUNING: &str = "loadBalancer.tuning";
+
+/// The key of a [`Change`] of the timers for pods.
+pub const POD_FAILOVER: &str = "podFailover";
+
 // The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
 pub(super) const IMAGE_CACHE: &str = "imageCache";
 pub(super) const IMAGE_PINS: &str = "regent.lock";
@@ -77,6 +83,8 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         kubernetes,
         endpoint,
         tuning,
+        // Compared below, with its default.
+        pod_failover: _,
         certificates,
         driver,
         slowdown,
@@ -145,7 +153,9 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     if same && place == other {
         found.role(NodeRole::LoadBalancer, nodes, &wanted.nodes);
     }
-    found.compare("loadBalancer.tuning", tuning, &wanted.tuning, never);
+    found.compare(TUNING, tuning, &wanted.tuning, Reach::Up);
+    let [old, new] = [now, wanted].map(|plan| plan.timers().pod_failover);
+    found.compare(POD_FAILOVER, &old, &new, Reach::Up);
     found.network(
         network,
         &wanted.network,

@@ -26,7 +26,9 @@ pub use access::AccessPlan;
 pub use addons::Addon;
 pub use addons::AddonsPlan;
 pub use custom::CustomSettings;
-pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
+pub use difference::{
+    Change, ENCRYPTION, ENDPOINT, KUBERNETES, POD_FAILOVER, Reach, TUNING, difference,
+};
 pub use identifiers::{MacAddress, Uuid};
 pub use image_cache::ImageCachePlan;
 pub use index::IndexedPlan;
@@ -37,7 +39,7 @@ pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub use settings::ComponentSettings;
 pub(crate) use summary::steps;
 pub use summary::summary;
-pub use timers::ElectionTimeout;
+pub use timers::{ElectionTimeout, Timers};
 pub use types::{
     BackupPlan, CONTROL_PLANE, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan,
     NodeRole, PATCHES, Plan, PlannedFile,

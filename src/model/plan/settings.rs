@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CustomSettings, NodePlan, NodeRole, Plan};
+use super::{CustomSettings, NodePlan, NodeRole, Plan, Timers};
 use crate::config::{ExtraArgs, SecretsCipher};
 use crate::sha256::Sha256;
 
@@ -19,6 +19,19 @@ pub struct ComponentSettings {
     pub patches: Vec<(String, String)>,
     pub(crate) custom: CustomSettings,
     pub secrets: SecretsCipher,
+    /// `None` in records from before timers could change.
+    #[serde(default)]
+    pub timers: Option<Timers>,
+}
+
+impl ComponentSettings {
+    /// Returns these settings with the timers of `other`.
+    pub fn with_timers_of(&self, other: &Self) -> Self {
+        Self {
+            timers: other.timers,
+            ..self.clone()
+        }
+    }
 }
 
 impl Plan {
@@ -30,13 +43,17 @@ impl Plan {
             patches: self.patches.clone(),
             custom: self.custom.clone(),
             secrets: node.secrets,
+            timers: Some(self.timers()),
         }
     }
 
     /// Returns this plan with other settings, to render kubeadm's configuration from it.
     #[doc(hidden)]
     pub fn with_component_settings(&self, settings: &ComponentSettings) -> Self {
+        let timers = settings.timers.unwrap_or(self.timers());
         let mut plan = Self {
+            tuning: timers.tuning,
+            pod_failover: Some(timers.pod_failover),
             extra_args: settings.extra_args.clone(),
             patches: settings.patches.clone(),
             custom: settings.custom.clone(),

@@ -1,10 +1,12 @@
-//! The timers that `tuning: fastest` gives etcd and the leader elections of the control plane.
+//! The timers that `loadBalancer.tuning` and `podFailover` give etcd and Kubernetes' components.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Plan;
-use crate::config::{Driver, Tuning};
+use serde::{Deserialize, Serialize};
+
+use super::{NodePlan, NodeRole, Plan};
+use crate::config::{Driver, PodFailover, Tuning};
 
 const HEARTBEAT_FLAG: &str = "heartbeat-interval";
 const ELECTION_FLAG: &str = "election-timeout";
@@ -27,6 +29,30 @@ const LEADER_ELECTION: [(&str, &str); 3] = [
     ("leader-elect-renew-deadline", "4s"),
     ("leader-elect-retry-period", "500ms"),
 ];
+
+/// A cluster's choice of timers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[doc(hidden)]
+pub struct Timers {
+    pub tuning: Tuning,
+    pub pod_failover: PodFailover,
+}
+
+impl Timers {
+    /// Whether a node's kubelet or static pods have other settings with these timers than with the `other` ones. haproxy's
+    /// timers are in a planned file instead.
+    pub fn differ_on(self, other: Self, node: &NodePlan) -> bool {
+        let elections = (self.tuning == Tuning::Fastest) != (other.tuning == Tuning::Fastest);
+        let pods = self.pod_failover != other.pod_failover;
+        match node.role {
+            NodeRole::LoadBalancer => false,
+            NodeRole::Etcd => elections,
+            NodeRole::ControlPlane => elections || pods,
+            NodeRole::Worker => pods,
+        }
+    }
+}
 
 /// The time after which etcd's members replace a silent leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +92,27 @@ impl ElectionTimeout {
 }
 
 impl Plan {
+    /// Returns the plan's timers.
+    #[doc(hidden)]
+    pub fn timers(&self) -> Timers {
+        Timers {
+            tuning: self.tuning,
+            pod_failover: self.pod_failover.unwrap_or(self.tuning.pod_failover()),
+        }
+    }
+
+    /// Whether some node of this plan needs other component settings than it has with the timers of `now`.
+    #[doc(hidden)]
+    pub fn changes_timers_of(&self, now: &Self) -> bool {
+        let differ = |node| now.timers().differ_on(self.timers(), node);
+        self.nodes.iter().any(differ)
+    }
+
+    /// Whether nodes and pods get regent's short timers.
+    pub(crate) fn has_fast_pod_failover(&self) -> bool {
+        self.timers().pod_failover == PodFailover::Fast
+    }
+
     /// Returns etcd's election timeout: the user's, else one that suits the user's heartbeat, else the tuning's.
     #[doc(hidden)]
     pub fn election_timeout(&self) -> ElectionTimeout {
@@ -148,6 +195,28 @@ mod tests {
             assert_eq!(plan(Tuning::Fast, own).etcd_flags(), flags(own));
         }
         assert_eq!(plan(Tuning::Fast, &[]).election_timeout().ms, 1000);
+    }
+
+    #[test]
+    fn a_change_of_timers_reaches_only_the_nodes_that_have_them() {
+        use {PodFailover as Pods, Tuning::*};
+        let plan = planned(|spec| {
+            (spec.control_plane.count, spec.workers.count) = (1, 1);
+            spec.etcd.external.count = Some(1);
+        });
+        for (tuning, pod_failover, changed) in [
+            (KubeadmDocs, Some(Pods::Fast), ""),
+            (KubeadmDocs, None, "m1 w1"),
+            (Fast, Some(Pods::Stock), "m1 w1"),
+            (Fastest, None, "e1 m1"),
+        ] {
+            let mut wanted = plan.clone();
+            (wanted.tuning, wanted.pod_failover) = (tuning, pod_failover);
+            let nodes = plan.nodes.iter();
+            let nodes = nodes.filter(|it| plan.timers().differ_on(wanted.timers(), it));
+            let names: Vec<_> = nodes.map(|node| node.name.as_str()).collect();
+            assert_eq!(names.join(" "), changed, "{tuning} {pod_failover:?}");
+        }
     }
 
     #[test]

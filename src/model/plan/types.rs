@@ -14,8 +14,8 @@ use super::identifiers::{MacAddress, Uuid};
 use crate::config::layout::{DNS_DOMAIN, ETCD_PORT};
 use crate::config::{
     BinaryCache, Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint,
-    ExtraArgs, KubernetesVersion, Limit, PackageSource, Period, PodNetwork, Recipient, Registries,
-    SecretsCipher, SourceSettings, Tuning, UpgradeStrategy,
+    ExtraArgs, KubernetesVersion, Limit, PackageSource, Period, PodFailover, PodNetwork, Recipient,
+    Registries, SecretsCipher, SourceSettings, Tuning, UpgradeStrategy,
 };
 use crate::name::{ClusterName, NodeName};
 
@@ -44,8 +44,11 @@ pub struct Plan {
     /// The kind of control plane endpoint.
     #[serde(default)]
     pub endpoint: Endpoint,
-    /// The failure detection timers.
+    /// The timers for the loss of a control-plane node.
     pub tuning: Tuning,
+    /// The timers for pods, if they do not follow from the tuning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_failover: Option<PodFailover>,
     /// How joining control-plane nodes get the cluster's certificates.
     pub certificates: CertificateMode,
     /// The selected driver.

@@ -173,7 +173,8 @@ fn of_change(now: &Plan, wanted: &Plan) -> BTreeSet<Operation> {
         });
     let is_setting =
         |key: &str| key.starts_with("kubeadm.") || [ENCRYPTION, "network.extraSans"].contains(&key);
-    let reconfigures = difference(now, wanted).iter().any(|it| is_setting(&it.key));
+    let reconfigures = wanted.changes_timers_of(now)
+        || difference(now, wanted).iter().any(|it| is_setting(&it.key));
     let others = [
         (Operation::Upgrade, now.kubernetes != wanted.kubernetes),
         (Operation::MoveEndpoint, now.endpoint != wanted.endpoint),

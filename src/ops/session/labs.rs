@@ -152,7 +152,7 @@ impl Session<'_> {
                 );
                 if plan.tuning == Tuning::Fastest {
                     self.events.warn(
-                        "without `slowdown`, emulated nodes are too slow for the etcd timers of `tuning: fastest`; create the lab with `tuning: fast`",
+                        "without `slowdown`, emulated nodes are too slow for the etcd timers of `tuning: fastest`; use `tuning: fast`",
                     );
                 }
             }

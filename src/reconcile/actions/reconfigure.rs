@@ -1,4 +1,4 @@
-//! Applies changed flags, patches, volumes, files and kubelet settings to a node that keeps running.
+//! Applies changed timers, flags, patches, volumes, files and kubelet settings to a node that keeps running.
 //!
 //! kubeadm [renders](render) the node's files from the old and from the new settings, and only the [difference](change)
 //! is applied to the files that the node has. Everything else in them stays, whoever wrote it. The node is not drained:
@@ -16,6 +16,7 @@ use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::config::yaml;
 use regent_model::name::NodeName;
+use regent_model::plan::render::kubeadm::KUBELET_TIMERS;
 use regent_model::plan::{NodePlan, NodeRole};
 use regent_store::image::NodeImage;
 use serde_json::{Value, json};
@@ -61,7 +62,9 @@ pub(crate) async fn reconfigure(
     let node = planned(site, name)?;
     let wanted = site.plan.component_settings(node);
     let mut earlier = site.lab.possible_settings(name);
-    if earlier.iter().all(|it| it.secrets.is_none()) {
+    if !node.changes_in_place() {
+        earlier = earlier.iter().map(|it| wanted.with_timers_of(it)).collect();
+    } else if earlier.iter().all(|it| it.secrets.is_none()) {
         provide_secrets_key(site, node).await?;
     }
     earlier.retain(|it| *it != wanted);
@@ -203,7 +206,8 @@ async fn change_kubelet(
 ) -> Result<(), ReconcileError> {
     let keeps_config = before.iter().all(|it| it.kubelet == after.kubelet);
     let keeps_flags = before.iter().all(|it| it.flags == after.flags);
-    if keeps_config && keeps_flags {
+    // The kubelet of an etcd node has a planned file instead.
+    if (keeps_config && keeps_flags) || !node.joins() {
         return Ok(());
     }
     let session = session(site, &node.name)?;
@@ -280,7 +284,7 @@ async fn stage(site: &Site, node: &NodePlan, changes: &Changes) -> Result<(), Re
     }
 }
 
-/// Carries changes of `kubeadm.kubeletConfig` into the ConfigMap from which `kubeadm join` and `kubeadm upgrade` write
+/// Carries changes of `kubeadm.kubeletConfig` and `podFailover` into the ConfigMap from which `kubeadm join` and `kubeadm upgrade` write
 /// kubelet's configuration. Other patches stay out of it, because kubeadm applies them on top.
 async fn update_kubelet_config_map(
     site: &Site,
@@ -289,7 +293,8 @@ async fn update_kubelet_config_map(
 ) -> Result<(), ReconcileError> {
     const MAP: &str = "kubelet-config";
     const KEY: &str = "kubelet";
-    if before.iter().all(|it| it.given == after.given) {
+    let is_same = |it: &Rendering| it.given == after.given && it.pod_failover == after.pod_failover;
+    if before.iter().all(is_same) {
         return Ok(());
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
@@ -297,12 +302,16 @@ async fn update_kubelet_config_map(
     let text = patiently(API_RETRY_TIMEOUT, read).await?;
     let Some(own) = text.as_deref().and_then(render::mapping) else {
         site.events.warn(format!(
-            "cannot read the ConfigMap {MAP}, so it does not get the changes of `kubeadm.kubeletConfig`"
+            "cannot read the ConfigMap {MAP}, so it does not get kubelet's new settings"
         ));
         return Ok(());
     };
     let config = before.iter().fold(own.clone(), |config, it| {
-        let is_given = |key: &String| it.given.get(key).or(after.given.get(key)).is_some();
+        let is_given = |key: &String| {
+            let is_timer =
+                it.pod_failover != after.pod_failover && KUBELET_TIMERS.contains(&&**key);
+            is_timer || it.given.get(key).or(after.given.get(key)).is_some()
+        };
         let given = |all: &Value| {
             let fields = all.as_object().into_iter().flatten();
             let fields: BTreeMap<_, _> = fields.filter(|(key, _)| is_given(key)).collect();

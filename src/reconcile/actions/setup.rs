@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use regent_infra::fault;
-use regent_infra::node::{NodeFile, script_file};
+use regent_infra::node::{NodeFile, ScriptFile, script_file};
 use regent_infra::provider::{Boot, Capabilities, NodeMedia};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -120,6 +120,7 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
+        script += &apply_eviction(node);
     }
     if render::node_clock::runs_on(node) {
         script += &format!(
@@ -127,14 +128,11 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
             render::node_clock::UNIT
         );
     }
-    if render::eviction::runs_on(node) {
-        let unit = render::eviction::UNIT;
-        script +=
-            &format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n");
-    }
     script
         + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
 }
+
+const REMOVE_UNIT: ScriptFile = script_file!("../scripts/remove-unit.sh");
 
 fn has_backup_timer(node: &NodePlan) -> bool {
     let [_, _, timer] = render::backup::FILES;
@@ -144,11 +142,19 @@ fn has_backup_timer(node: &NodePlan) -> bool {
 /// The script that starts the backup timer if it is planned, and otherwise removes it.
 fn apply_backup_timer(node: &NodePlan) -> String {
     let [script, service, timer] = render::backup::FILES;
-    let wanted = match has_backup_timer(node) {
-        true => "enable",
-        false => "remove",
-    };
-    script_file!("../scripts/apply-backup-timer.sh").with([wanted, TIMER, script, service, timer])
+    match has_backup_timer(node) {
+        true => format!("systemctl enable --quiet {TIMER}\nsystemctl restart {TIMER}\n"),
+        false => REMOVE_UNIT.with([timer, service, script]),
+    }
+}
+
+/// The same for the service that evicts dead API servers.
+fn apply_eviction(node: &NodePlan) -> String {
+    let unit = render::eviction::UNIT;
+    match render::eviction::runs_on(node) {
+        true => format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n"),
+        false => REMOVE_UNIT.with(render::eviction::FILES),
+    }
 }
 
 /// Writes the node's planned files and makes them take effect.

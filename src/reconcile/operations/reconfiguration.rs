@@ -1,4 +1,5 @@
-//! Changes the settings of nodes that are not recreated for it, one node at a time.
+//! Changes the settings of nodes that are not recreated for it, one node at a time. Timers change in place on every kind
+//! of node.
 //!
 //! The record's plan takes the new settings before any node does. Until a node is done, the record therefore lists every
 //! setting that it may have, so that an interrupted change can go on to any plan, also back to the first.
@@ -21,11 +22,14 @@ pub(crate) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: &NodePlan) -> 
     })
 }
 
-/// The nodes whose settings have yet to change, in the plan's order.
+/// The nodes whose settings have yet to change, in the plan's order. A node that joins while the timers change is among
+/// them, because it starts with those of its peers.
 pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
     let now = record.plan.as_ref().map(Plan::indexed);
+    let timers = record.plan.as_ref().map(Plan::timers);
     let is_pending = |node: &&NodePlan| {
         record.reconfiguring.contains_key(&node.name)
+            || timers.is_some_and(|now| now.differ_on(wanted.timers(), node))
             || now.as_ref().is_some_and(|now| differs(now, wanted, node))
     };
     wanted.nodes.iter().filter(is_pending).collect()
@@ -34,14 +38,25 @@ pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan
 /// Records the settings that the pending nodes have now. Must precede the first change of the recorded plan.
 pub(crate) fn begin(site: &Site) -> Result<(), ReconcileError> {
     let record = site.lab.record();
+    let Some(now) = &record.plan else {
+        return Ok(());
+    };
     for node in pending(&record, &site.plan) {
-        let now = record.plan.as_ref();
-        if let Some((now, recorded)) = now.and_then(|now| Some((now, now.node(&node.name)?)))
-            && !record.reconfiguring.contains_key(&node.name)
-        {
-            let settings = now.component_settings(recorded);
+        if !record.reconfiguring.contains_key(&node.name) {
+            let settings = match now.node(&node.name) {
+                Some(recorded) => now.component_settings(recorded),
+                None => {
+                    let planned = site.plan.component_settings(node);
+                    planned.with_timers_of(&now.component_settings(node))
+                }
+            };
             site.lab.may_have_settings(&node.name, &settings)?;
         }
+    }
+    if now.timers().pod_failover != site.plan.timers().pod_failover {
+        site.events.note(
+            "existing pods keep their tolerations of a lost node, so `podFailover` fully applies to a pod once it is recreated",
+        );
     }
     Ok(())
 }

@@ -222,7 +222,7 @@ async fn roll_out(
     // A node that its old settings keep from starting would also keep the cluster from becoming healthy.
     let (stuck, pending): (Vec<_>, Vec<_>) = pending
         .into_iter()
-        .partition(|it| outside.contains(&it.name));
+        .partition(|it| it.changes_in_place() && outside.contains(&it.name));
     outside.retain(|name| !stays(name));
     for node in &stuck {
         recreation::apply_wanted_settings(&mut step.plan, &[*node]);
@@ -233,7 +233,10 @@ async fn roll_out(
     }
     let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
     for node in &pending {
-        recreation::apply_wanted_settings(&mut step.plan, &[*node]);
+        // Any other node gets only its timers here, and is recreated below for the rest.
+        if node.changes_in_place() {
+            recreation::apply_wanted_settings(&mut step.plan, &[*node]);
+        }
         Box::pin(reconfiguration::reconfigure(&step, image, &node.name)).await?;
     }
     // The record now includes the nodes that were just added.

@@ -172,6 +172,7 @@ impl<'a> Scope<'a> {
         let differs = |now: &Plan| {
             let wanted = self.wanted;
             now.extra_args != wanted.extra_args
+                || wanted.changes_timers_of(now)
                 || now.extra_sans != wanted.extra_sans
                 || now.control_plane_endpoint() != wanted.control_plane_endpoint()
         };
@@ -187,7 +188,8 @@ impl<'a> Scope<'a> {
     /// The plans of the nodes that get the wanted settings: by joining, or in place.
     pub(super) fn configured(&self) -> Vec<&'a NodePlan> {
         let gets_them = |it: &&NodePlan| {
-            self.joining.contains(&it.name) || self.reconfigured.contains(&it.name)
+            self.joining.contains(&it.name)
+                || (it.changes_in_place() && self.reconfigured.contains(&it.name))
         };
         self.wanted.nodes.iter().filter(gets_them).collect()
     }

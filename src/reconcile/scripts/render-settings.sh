@@ -1,6 +1,6 @@
 #!/bin/sh
 # Lets kubeadm write a node's static pods, config.yaml and kubeadm-flags.env in dry runs, which change nothing else.
-# Usage: render-settings.sh KUBEADM stacked|external|worker DIRECTORY...
+# Usage: render-settings.sh KUBEADM stacked|external|etcd|worker DIRECTORY...
 # Each directory has kubeadm.yaml, and gets the files.
 set -eu
 kubeadm=$1 runs=$2
@@ -10,8 +10,8 @@ for directory; do
 	export KUBEADM_INIT_DRYRUN_DIR="$directory/out"
 	phase() { "$kubeadm" init phase "$@" --dry-run --config "$directory/kubeadm.yaml" >/dev/null; }
 	phase kubelet-start
-	[ "$runs" = worker ] || phase control-plane all
-	[ "$runs" != stacked ] || phase etcd local
+	case $runs in stacked | external) phase control-plane all ;; esac
+	case $runs in stacked | etcd) phase etcd local ;; esac
 	# Older versions create a subdirectory for each run.
 	find "$directory/out" -type f -exec mv -t "$directory" {} +
 done

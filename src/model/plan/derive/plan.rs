@@ -102,6 +102,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         upgrade: spec.upgrade.strategy,
         endpoint: control_plane.endpoint,
         tuning: spec.load_balancer.tuning,
+        pod_failover: spec.pod_failover,
         certificates: spec.certificates,
         driver,
         slowdown: spec.hypervisor.slowdown,

@@ -2,7 +2,7 @@ use std::net::Ipv4Addr;
 
 use super::*;
 use crate::config::{
-    BalancerNodes, CertificateMode, ClusterSpec, Driver, Endpoint, Memory, Tuning,
+    BalancerNodes, CertificateMode, ClusterSpec, Driver, Endpoint, Memory, PodFailover, Tuning,
 };
 use crate::fixture::planned;
 use crate::plan::derive::{self, ReferencedFiles};
@@ -28,7 +28,7 @@ fn changes(change: impl FnOnce(&mut ClusterSpec)) -> Vec<(String, Reach)> {
 #[test]
 fn case_words_of_a_difference_are_those_of_the_file() {
     type Edit = fn(&mut ClusterSpec);
-    let table: [(Edit, &str, Reach); 14] = [
+    let table: [(Edit, &str, Reach); 15] = [
         (
             |spec| spec.control_plane.memory = Memory::gib(3),
             "controlPlane.memory: 2GiB → 3GiB",
@@ -66,9 +66,14 @@ fn case_words_of_a_difference_are_those_of_the_file() {
             Reach::Up,
         ),
         (
-            |spec| spec.load_balancer.tuning = Tuning::KubeadmDocs,
-            "loadBalancer.tuning: fast → kubeadm-docs",
-            Reach::Never,
+            |spec| spec.load_balancer.tuning = Tuning::Fastest,
+            "loadBalancer.tuning: fast → fastest",
+            Reach::Up,
+        ),
+        (
+            |spec| spec.pod_failover = Some(PodFailover::Stock),
+            "podFailover: fast → stock",
+            Reach::Up,
         ),
         (
             |spec| spec.load_balancer.on = BalancerNodes::ControlPlane,

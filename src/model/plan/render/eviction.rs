@@ -8,6 +8,10 @@ pub const UNIT: &str = "regent-evict.service";
 
 const UNIT_PATH: &str = "/etc/systemd/system/regent-evict.service";
 const SCRIPT_PATH: &str = "/etc/regent/evict-api-servers";
+
+/// The unit's file, and its script.
+pub const FILES: [&str; 2] = [UNIT_PATH, SCRIPT_PATH];
+
 const SCRIPT: &str = include_str!("eviction/evict-api-servers.sh");
 
 /// Returns the script and its unit, or nothing if the node does not run the service. Without peers, it exits at once.

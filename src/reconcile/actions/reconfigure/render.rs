@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
-use regent_model::config::yaml;
+use regent_model::config::{PodFailover, yaml};
 use regent_model::plan::custom::KUBELET_PATCH;
-use regent_model::plan::render::kubeadm::restored;
+use regent_model::plan::render::kubeadm::{KUBELET_TIMERS, restored};
 use regent_model::plan::{ComponentSettings, NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 use serde_json::{Value, json};
@@ -35,6 +35,7 @@ pub(super) struct Rendering {
     pub(super) flags: Value,
     /// The fields of `kubeadm.kubeletConfig`.
     pub(super) given: Value,
+    pub(super) pod_failover: PodFailover,
 }
 
 /// Renders each of the `earlier` settings, and the `wanted` ones.
@@ -64,6 +65,7 @@ pub(super) async fn all(
     let runs = match (node.role, node.has_member()) {
         (NodeRole::ControlPlane, true) => "stacked",
         (NodeRole::ControlPlane, false) => "external",
+        (NodeRole::Etcd, _) => "etcd",
         _ => "worker",
     };
     let arguments = [program, runs.to_owned()].into_iter();
@@ -119,13 +121,21 @@ fn inputs(plan: &Plan, node: &NodePlan, directory: &str) -> Result<Vec<NodeFile>
             }
             Some("ClusterConfiguration") => drop_guessed_volumes(document),
             // A field that leaves `cluster.yaml` returns to kubeadm's default there, and not to regent's.
-            Some("KubeletConfiguration") if plan.may_be_somebodys() => *document = Value::Null,
+            Some("KubeletConfiguration") if plan.may_be_somebodys() => keep_only_timers(document),
             _ => {}
         }
     })?;
     let patches = plan.patches.iter();
     let patches = patches.map(|(name, text)| file(&format!("patches/{name}"), text));
     Ok(patches.chain([file("kubeadm.yaml", &config)]).collect())
+}
+
+fn keep_only_timers(kubelet: &mut Value) {
+    if let Some(fields) = kubelet.as_object_mut() {
+        fields.retain(|key, _| {
+            ["apiVersion", "kind"].contains(&&**key) || KUBELET_TIMERS.contains(&&**key)
+        });
+    }
 }
 
 /// Removes the volumes that regent derives from flags for a restore. A running node has its owner's volumes instead.
@@ -169,6 +179,7 @@ async fn read(
         kubelet,
         flags: change::kubelet_flags(&String::from_utf8_lossy(&flags)),
         given: given.unwrap_or_default(),
+        pod_failover: settings.timers.unwrap_or(site.plan.timers()).pod_failover,
     })
 }
 

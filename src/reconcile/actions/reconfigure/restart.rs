@@ -48,7 +48,7 @@ pub(super) async fn with_new_files(
     if stopped.contains(&"etcd") {
         check_quorum_without(site, node).await?;
         // Its clients move to another API server instead of waiting for this member.
-        stopped.push("kube-apiserver");
+        stopped.extend((node.role == NodeRole::ControlPlane).then_some("kube-apiserver"));
     }
     let paths = || changes.files.iter().map(|file| file.path.as_str());
     if node.kind() == NodeKind::Host {
@@ -193,7 +193,7 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     }
     let nodes = kubernetes.nodes().await.map_err(|error| chain(&error))?;
     let mut nodes = nodes.iter();
-    match nodes.any(|known| known.name == node.name.as_str() && known.ready) {
+    match !node.joins() || nodes.any(|known| known.name == node.name.as_str() && known.ready) {
         true => Ok(stdout.into_owned()),
         false => Err("its Node is not Ready".to_owned().into()),
     }

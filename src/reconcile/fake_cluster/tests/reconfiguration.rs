@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use regent_model::config::{ClusterSpec, NodeGroup};
+use regent_model::config::{ClusterSpec, NodeGroup, PodFailover, Tuning};
 use regent_model::plan::{Plan, PlannedFile};
 use serde_json::json;
 
@@ -143,5 +143,124 @@ fn an_interrupted_change_can_be_undone() {
         let scheduler = read(&bench, "m1", SCHEDULER);
         let is_as_before = scheduler.contains("--own=1") && !scheduler.contains("--v=");
         assert!(is_as_before, "{scheduler}");
+    });
+}
+
+const CONTROLLERS: &str = "etc/kubernetes/manifests/kube-controller-manager.yaml";
+const ETCD: &str = "etc/kubernetes/manifests/etcd.yaml";
+const EVICTION: &str = "etc/systemd/system/regent-evict.service";
+
+/// Gives a lab's nodes the files that kubeadm would write for the default timers.
+fn write_default_timers(bench: &Bench) {
+    for node in &bench.truth.plan.nodes {
+        let write = |path: &str, text: &str| {
+            let path = bench.disk(node.name.as_str()).join(path);
+            if path.exists() {
+                fs::write(path, text).unwrap();
+            }
+        };
+        for (name, flag) in [
+            ("etcd", "--initial-cluster-state=existing"),
+            (
+                "kube-apiserver",
+                "--default-not-ready-toleration-seconds=10",
+            ),
+            ("kube-controller-manager", "--node-monitor-grace-period=20s"),
+            ("kube-scheduler", "--own=1"),
+        ] {
+            let pod = EDITED
+                .replace("kube-scheduler", name)
+                .replace("--own=1", flag);
+            write(&format!("etc/kubernetes/manifests/{name}.yaml"), &pod);
+        }
+        if node.joins() {
+            write(KUBELET, "nodeLeaseDurationSeconds: 20\npodPidsLimit: 7\n");
+        }
+    }
+    let stored =
+        json!({ "data": { "kubelet": "nodeLeaseDurationSeconds: 20\nsyncFrequency: 1s\n" } });
+    bench.truth.patch(KUBELET_MAP, stored);
+    bench.steps();
+}
+
+/// TUNING-FIXED
+#[test]
+fn timers_change_both_ways_without_recreating_a_node() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        write_default_timers(&bench);
+        let other = bench.planned(|spec| {
+            spec.load_balancer.tuning = Tuning::Fastest;
+            spec.pod_failover = Some(PodFailover::Stock);
+        });
+        for (plan, is_default) in [(&other, false), (&bench.truth.plan, true)] {
+            assert_eq!(bench.refusals(plan).await, []);
+            assert_eq!(bench.up_to(plan).await.unwrap(), Outcome::Changed);
+            let steps = bench.steps();
+            let disrupts = steps.contains("drain") || steps.contains("remove");
+            assert!(steps.contains("reconfigure") && !disrupts, "{steps:?}");
+            let has = |node, path, text| read(&bench, node, path).contains(text);
+            assert_eq!(has("m1", ETCD, "--election-timeout=250"), !is_default);
+            assert_eq!(has("m1", SCHEDULER, "lease-duration=5s"), !is_default);
+            assert_eq!(bench.disk("m1").join(EVICTION).exists(), !is_default);
+            assert_eq!(has("m1", CONTROLLERS, "grace-period=20s"), is_default);
+            assert_eq!(has("w1", KUBELET, "nodeLease"), is_default);
+            assert!(has("w1", KUBELET, "podPidsLimit: 7"));
+            let stored = bench.truth.object(KUBELET_MAP)["data"]["kubelet"].to_string();
+            assert_eq!(stored.contains("nodeLease"), is_default, "{stored}");
+            assert_eq!(bench.up_to(plan).await.unwrap(), Outcome::Unchanged);
+            bench.steps();
+        }
+    });
+}
+
+#[test]
+fn faster_load_balancers_restart_no_component() {
+    on_threads(async || {
+        let bench = Bench::of(|spec| {
+            (spec.control_plane.count, spec.workers.count) = (1, 0);
+            spec.load_balancer.tuning = Tuning::KubeadmDocs;
+            spec.pod_failover = Some(PodFailover::Stock);
+        });
+        let bench = bench.founded().await;
+        bench.steps();
+        let fast = bench.planned(|spec| spec.load_balancer.tuning = Tuning::Fast);
+        bench.up_to(&fast).await.unwrap();
+        assert!(read(&bench, "lb1", "etc/haproxy/haproxy.cfg").contains("tcp-ut"));
+        let steps = bench.steps();
+        assert!(
+            steps.contains("load balancer") && !steps.contains("reconfigure"),
+            "{steps:?}"
+        );
+    });
+}
+
+#[test]
+fn etcd_nodes_get_new_timers_in_place() {
+    on_threads(async || {
+        let bench = Bench::with_etcd(1, 1, 0).founded().await;
+        write_default_timers(&bench);
+        let kubelet = read(&bench, "e1", KUBELET);
+        let plan = bench.planned(|spec| {
+            spec.load_balancer.tuning = Tuning::Fastest;
+            spec.pod_failover = Some(PodFailover::Stock);
+        });
+        bench.up_to(&plan).await.unwrap();
+        assert!(read(&bench, "e1", ETCD).contains("--election-timeout=250"));
+        assert_eq!(read(&bench, "e1", KUBELET), kubelet);
+    });
+}
+
+#[test]
+fn a_node_that_is_resized_with_new_timers_is_still_recreated() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        write_default_timers(&bench);
+        let plan = bench.planned(|spec| {
+            (spec.workers.cpus, spec.pod_failover) = (4, Some(PodFailover::Stock));
+        });
+        bench.up_to(&plan).await.unwrap();
+        let steps = bench.steps();
+        assert!(steps.contains("remove"), "{steps:?}");
     });
 }

@@ -8,10 +8,18 @@ use super::document::{
 use crate::config::{Connect, Driver, KubeProxyMode};
 use crate::plan::Plan;
 
+/// The fields of kubelet's configuration that follow from `podFailover`.
+pub const KUBELET_TIMERS: [&str; 4] = [
+    "crashLoopBackOff",
+    "evictionPressureTransitionPeriod",
+    "featureGates",
+    "nodeLeaseDurationSeconds",
+];
+
 pub(super) fn kubelet(plan: &Plan) -> KubeletConfiguration {
     let lxc = plan.driver == Driver::Lxc;
     let in_lab = plan.connect != Connect::Machines;
-    let fast = plan.tuning.is_fast();
+    let fast = plan.has_fast_pod_failover();
     // The feature gate exists from 1.32, and a kubelet exits on an unknown one.
     let short_back_off = fast && plan.kubernetes.minor >= 32;
     KubeletConfiguration {

@@ -341,7 +341,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         // Each node's pods have their planned subnet (`render::cni`); the controller would hand out others.
         controller_manager.push(Arg::new("allocate-node-cidrs", false));
     }
-    if plan.tuning.is_fast() {
+    if plan.has_fast_pod_failover() {
         // A silent worker is NotReady after 15 to 22 s and its pods are evicted 10 s later, instead of 50 s and 5
         // minutes. The price: a worker that is cut off for half a minute loses its pods. Kubelets renew every 5 s
         // (`nodeLeaseDurationSeconds`), so three renewals in a row must fail.

@@ -7,6 +7,7 @@ mod encryption;
 mod secrets;
 mod volumes;
 
+pub use components::KUBELET_TIMERS;
 pub use config::{
     ASIDE, DISCOVERY, aside, configuration, discovery, etcd_member, init, join, restored, sans,
     upgrade_arguments,
