@@ -13,8 +13,9 @@ pub(super) const HIGHLY_AVAILABLE: &str = "\
 #
 #   controlPlane:
 #     machines: [root@ADDRESS, root@ADDRESS]
-#   loadBalancer: {on: controlPlane, address: FREE-ADDRESS, tuning: kubeadm-docs}
+#   loadBalancer: {on: controlPlane, address: FREE-ADDRESS, tuning: fast}
 #
+# `tuning: fast` takes a dead API server out of use within a second. With `podFailover: stock`, your pods keep their timers.
 # To reach that address by a DNS name, add the name to the API servers' certificates: `extraSans: [NAME]` under `network`.
 ";
 
@@ -27,7 +28,7 @@ pub(super) const BEHIND_ONE: &str = "\
 #
 # Or let regent run load balancers on two servers, with a free address in the network:
 #
-#   loadBalancer: {machines: [root@ADDRESS, root@ADDRESS], address: FREE-ADDRESS, tuning: kubeadm-docs}
+#   loadBalancer: {machines: [root@ADDRESS, root@ADDRESS], address: FREE-ADDRESS, tuning: fast}
 #
 # If you add control-plane nodes with `machines: [root@ADDRESS]` under `controlPlane`, they can run the load balancers:
 # write `on: controlPlane` instead of `machines` under `loadBalancer`.

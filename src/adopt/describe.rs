@@ -85,6 +85,8 @@ impl Cluster {
             ("workers", Some(workers)),
             ("network", Some(self.network(&members))),
             ("loadBalancer", Some(load_balancer)),
+            // Explicit, so that a faster tuning leaves the workloads alone.
+            ("podFailover", Some(json!("stock"))),
             ("etcd", self.etcd(&members)),
             ("kubeadm", (!kubeadm.is_empty()).then(|| kubeadm.into())),
             ("budgets", FailureShare::budgets_on_servers(version)),
