@@ -99,6 +99,9 @@ pub(crate) fn cluster(
         let observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
         let disks = reconcile::examine_disks(&site.plan, &observed);
         let timers = availability::examine_etcd_timers(&site).await;
+        let timers = timers
+            .into_iter()
+            .chain(availability::examine_failover(&site.plan));
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
         // The list of predictions can be long, so it comes last.
         findings.sort_by_key(|it| it.prediction.is_some());

@@ -1,6 +1,7 @@
 //! The checks of `regent doctor --cluster`: would any kubeadm cluster survive the loss of a node, judging by its API?
 
 mod etcd_timers;
+mod failover;
 mod keys;
 mod left;
 mod starting;
@@ -15,6 +16,7 @@ use regent_load::{Endpoint, Outcome, certificate};
 
 pub use self::workloads::{ClusterFinding, predict};
 pub use etcd_timers::examine_etcd_timers;
+pub use failover::examine_failover;
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use regent_infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 use regent_model::certificate::end_of_der;
@@ -149,7 +151,7 @@ pub fn examine_as(seen: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding>
         ("API servers", api_servers(seen)),
         ("nodes", nodes(seen)),
         ("DNS", dns(seen)),
-        ("lost workers", lost_workers(seen)),
+        ("lost workers", lost_workers(seen, is_managed)),
         ("versions", versions(seen)),
         ("certificates", keys::certificates(seen, now)),
         ("uploaded keys", keys::uploaded(seen)),
@@ -381,13 +383,20 @@ fn dns(seen: &Seen) -> State {
 /// The longest acceptable time until pods are rescheduled, in seconds.
 const MAX_RESCHEDULE_SECONDS: i64 = 120;
 
-fn lost_workers(seen: &Seen) -> State {
+fn lost_workers(seen: &Seen, is_managed: bool) -> State {
     let missed = eviction_seconds(seen);
     let what = format!("pods of a failed worker are rescheduled after {missed} s");
     match missed > MAX_RESCHEDULE_SECONDS {
         true => doubtful(
             what,
-            "lower `--node-monitor-grace-period` on the controller manager and `--default-unreachable-toleration-seconds` on the API server",
+            match is_managed {
+                true => {
+                    "if your workloads may move after 30 s, set `podFailover: fast` in cluster.yaml, and run `regent up`"
+                }
+                false => {
+                    "lower `--node-monitor-grace-period` on the controller manager and `--default-unreachable-toleration-seconds` on the API server"
+                }
+            },
         ),
         false => fine(what),
     }

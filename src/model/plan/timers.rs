@@ -66,7 +66,7 @@ impl ElectionTimeout {
     pub const SHORTEST: Self = Self { ms: 250 };
 
     /// etcd's default.
-    const DEFAULT: Self = Self { ms: 1000 };
+    pub const DEFAULT: Self = Self { ms: 1000 };
 
     /// Returns the timeout that suits these typical latencies. etcd's tuning guide asks for ten round trips, and a
     /// leader sends no heartbeat while it waits for its disk.

@@ -39,10 +39,13 @@ fn judge(metrics: &[String], timeout: ElectionTimeout) -> Option<State> {
         .iter()
         .filter_map(|text| longest_round_trip(text))
         .max()?;
-    let fsync = metrics
-        .iter()
-        .filter_map(|text| median(text, FSYNC))
-        .max()?;
+    let slowest = |share| {
+        metrics
+            .iter()
+            .filter_map(|text| quantile(text, FSYNC, share))
+            .max()
+    };
+    let fsync = slowest(0.5)?;
     let what = format!(
         "election timeout {} ms; round trip {:.1} ms, typical fsync up to {:.0} ms",
         timeout.ms,
@@ -50,7 +53,15 @@ fn judge(metrics: &[String], timeout: ElectionTimeout) -> Option<State> {
         millis(fsync)
     );
     let needed = ElectionTimeout::for_latency(round_trip, fsync);
+    // Even the slowest fsync of a hundred must fit.
+    let is_short =
+        |fsync| ElectionTimeout::for_latency(round_trip, fsync) == ElectionTimeout::SHORTEST;
+    let has_wide_margin =
+        timeout == ElectionTimeout::DEFAULT && slowest(0.99).is_some_and(is_short);
     Some(match needed > timeout {
+        false if has_wide_margin => fine(format!(
+            "{what}; that leaves a wide margin for the shorter elections of `loadBalancer.tuning: fastest`"
+        )),
         false => fine(what),
         true => doubtful(
             format!("{what}, so a healthy leader may be replaced"),
@@ -71,8 +82,8 @@ fn longest_round_trip(connections: &str) -> Option<Duration> {
     connections.split_whitespace().filter_map(parse).max()
 }
 
-/// Returns the upper bound of the bucket with a Prometheus histogram's median.
-fn median(metrics: &str, name: &str) -> Option<Duration> {
+/// Returns the lowest bound of a Prometheus histogram that this share of its samples stays below.
+fn quantile(metrics: &str, name: &str, share: f64) -> Option<Duration> {
     let bucket = |line: &str| {
         let labelled = line.strip_prefix(name)?.strip_prefix("_bucket{le=\"")?;
         let (bound, count) = labelled.split_once("\"} ")?;
@@ -81,7 +92,7 @@ fn median(metrics: &str, name: &str) -> Option<Duration> {
     // The counts are cumulative, and the last bucket has no bound.
     let buckets: Vec<(f64, f64)> = metrics.lines().filter_map(bucket).collect();
     let (_, all) = buckets.last().filter(|(_, all)| *all > 0.0)?;
-    let (bound, _) = buckets.iter().find(|(_, count)| *count >= all / 2.0)?;
+    let (bound, _) = buckets.iter().find(|(_, count)| *count >= all * share)?;
     Duration::try_from_secs_f64(*bound).ok()
 }
 
@@ -115,11 +126,23 @@ mod tests {
         assert_eq!(judge(&[String::new()], ElectionTimeout::SHORTEST), None);
     }
 
+    #[test]
+    fn shorter_elections_are_suggested_only_if_nearly_every_fsync_is_quick() {
+        let suggests = |metrics: String| {
+            let state = judge(&[metrics], ElectionTimeout::DEFAULT);
+            format!("{state:?}").contains("tuning: fastest")
+        };
+        let without_outliers = |fsync| metrics(fsync).replace("1.2e+06", "1.3e+06");
+        assert!(suggests(without_outliers("0.004")));
+        assert!(!suggests(without_outliers("0.032")));
+        assert!(!suggests(metrics("0.004")));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
         fn a_median_is_a_bucket_or_nothing(bound in "NaN|-?inf|[-0-9e.\"} ]{0,8}") {
-            let found = median(&metrics(&bound), FSYNC).map(|time| time.as_secs_f64());
+            let found = quantile(&metrics(&bound), FSYNC, 0.5).map(|time| time.as_secs_f64());
             let given = bound.parse::<f64>().ok();
             prop_assert!(found.is_none_or(|found| given.is_some_and(|given| (found - given).abs() <= 1e-9 * given.max(1.0))));
         }
