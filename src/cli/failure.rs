@@ -15,7 +15,7 @@ use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 
 use regent_model::config::Diagnostics;
-use regent_model::event::plain;
+use regent_model::event::{by_cause, plain};
 use serde::Serialize;
 use serde_json::json;
 
@@ -118,7 +118,7 @@ impl Failure {
         }
     }
 
-    /// Combines independent failures: all their messages in order, and each hint once.
+    /// Combines independent failures: each cause once with its nodes, and each hint once.
     pub fn several(failures: impl IntoIterator<Item = Self>) -> Self {
         let (mut lines, mut hints) = (Vec::new(), Vec::new());
         for failure in failures {
@@ -127,7 +127,7 @@ impl Failure {
         }
         let mut seen = BTreeSet::new();
         hints.retain(|hint| seen.insert(hint.clone()));
-        let failure = Self::operation(lines.join("\n"));
+        let failure = Self::operation(by_cause(lines).join("\n"));
         hints.into_iter().fold(failure, Self::hint)
     }
 

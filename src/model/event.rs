@@ -133,6 +133,34 @@ pub fn abridged(names: &[String], limit: usize) -> String {
     }
 }
 
+/// Merges messages of the form `NODE: CAUSE` that have the same cause into `NODE, NODE: CAUSE`, and drops repetitions.
+/// Keeps their order.
+pub fn by_cause(messages: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut causes: Vec<(Vec<String>, String)> = Vec::new();
+    for message in messages {
+        let of_node = message.split_once(": ");
+        let (node, cause) = match of_node.filter(|(node, _)| node.parse::<NodeName>().is_ok()) {
+            Some((node, cause)) => (Some(node.to_owned()), cause.to_owned()),
+            None => (None, message),
+        };
+        let mut known = causes.iter_mut();
+        match known.find(|(nodes, it)| *it == cause && nodes.is_empty() == node.is_none()) {
+            Some((nodes, _)) => {
+                let new = node.filter(|node| !nodes.contains(node));
+                nodes.extend(new);
+            }
+            None => causes.push((Vec::from_iter(node), cause)),
+        }
+    }
+    let merged = causes
+        .into_iter()
+        .map(|(nodes, cause)| match nodes.is_empty() {
+            true => cause,
+            false => format!("{}: {cause}", nodes.join(", ")),
+        });
+    merged.collect()
+}
+
 /// A sink for events. It is cheap to clone, and callable from any thread.
 #[derive(Clone)]
 pub struct Events(Arc<dyn Fn(Event) + Send + Sync>);
@@ -167,5 +195,29 @@ impl Events {
 impl std::fmt::Debug for Events {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Events")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// ERROR-FLOOD
+    #[test]
+    fn nodes_with_the_same_cause_share_one_message() {
+        let messages = [
+            "m2: cannot pull a: timeout",
+            "the disk is full: /var",
+            "m3: cannot pull a: timeout",
+            "w1: cannot pull b: timeout",
+            "m2: cannot pull a: timeout",
+            "the disk is full: /var",
+        ];
+        let expected = [
+            "m2, m3: cannot pull a: timeout",
+            "the disk is full: /var",
+            "w1: cannot pull b: timeout",
+        ];
+        assert_eq!(by_cause(messages.map(str::to_owned)), expected);
     }
 }

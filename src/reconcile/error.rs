@@ -11,7 +11,7 @@ use regent_infra::lab::LabError;
 use regent_infra::node::NodeError;
 use regent_infra::provider::ProviderError;
 use regent_model::config::yaml;
-use regent_model::event::chain;
+use regent_model::event::{by_cause, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::Change;
 use regent_store::image::{ImageError, LockError};
@@ -100,7 +100,7 @@ pub enum ReconcileError {
         node: NodeName,
         /// The command, such as `kubeadm init` or `kubeadm join`.
         what: &'static str,
-        /// The end of its log. kubeadm prints no secret there unless asked to.
+        /// The cause from its log, and where the whole log is. kubeadm prints no secret there unless asked to.
         log: String,
     },
     /// An action was skipped, because it could lose data in the current state.
@@ -243,8 +243,7 @@ pub(super) fn refuse(refusals: Vec<Refusal>) -> Result<(), ReconcileError> {
 }
 
 fn lines<T: ToString>(all: &[T]) -> String {
-    let all: Vec<String> = all.iter().map(ToString::to_string).collect();
-    all.join("\n")
+    by_cause(all.iter().map(ToString::to_string)).join("\n")
 }
 
 impl ReconcileError {

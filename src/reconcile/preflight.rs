@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
 use regent_infra::provider::DomainState;
 use regent_infra::site::{Site, SkippableCheck};
-use regent_model::event::{Event, chain};
+use regent_model::event::{Event, by_cause, chain};
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
 use regent_model::node_time;
@@ -94,7 +94,7 @@ impl Report {
         let skipped = self.api_error.map(|error| {
             format!("the preflight could not inspect the cluster, so each step checks for itself: {error}")
         });
-        for warning in self.warnings.into_iter().chain(skipped) {
+        for warning in by_cause(self.warnings.into_iter().chain(skipped)) {
             site.events.warn(warning);
         }
         self.findings.into_iter().map(|it| it.refusal).collect()

@@ -156,13 +156,12 @@ fn a_cause_in_the_message_is_not_repeated() {
 }
 
 #[test]
-fn several_failures_keep_every_message_and_each_hint_once() {
+fn several_failures_have_each_message_and_hint_once() {
     let other = Failure::operation("w1: kubeadm join failed").hint("regent logs w1");
     assert_eq!(
         Failure::several([failure(), other, failure()]).text(),
         "error: m2: no answer on port 22: connection refused\n\
              w1: kubeadm join failed\n\
-             m2: no answer on port 22: connection refused\n\
              hint: see what the node says: regent logs m2\n\
              hint: regent logs w1\n"
     );

@@ -149,6 +149,12 @@ impl LabPaths {
         self.root.join("events.jsonl")
     }
 
+    /// The whole output of programs that have failed on nodes (0600).
+    #[doc(hidden)]
+    pub fn failures(&self) -> Utf8PathBuf {
+        self.root.join("failures.log")
+    }
+
     /// Whether regent creates this entry of the lab's directory.
     pub(super) fn has(&self, entry: &Utf8Path) -> bool {
         let own = [
@@ -166,6 +172,7 @@ impl LabPaths {
             self.access(),
             self.services(),
             self.events(),
+            self.failures(),
             self.limits(),
         ];
         let name = entry.file_name().unwrap_or_default();

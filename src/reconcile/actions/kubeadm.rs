@@ -1,6 +1,8 @@
 //! Runs kubeadm on a node as a transient systemd unit with its own log. If regent dies, kubeadm continues, and the next
 //! run waits for it (`Action::Await`).
 
+mod failure;
+
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -21,8 +23,8 @@ use crate::lookup::{holds, known, session};
 /// call, and 1 minute for the others (see `render::kubeadm`).
 const KUBEADM_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The number of log lines that an error shows.
-const LOG_TAIL_LINES: u32 = 25;
+/// The number of log lines that are fetched after a failure.
+const LOG_TAIL_LINES: u32 = 2000;
 
 /// The `sed` arguments that strip colours, and the two dozen kernel options that kubeadm lists before an error. They
 /// also drop a patch that kubeadm could not apply, which may contain secrets.
@@ -142,7 +144,7 @@ async fn in_unit(
     check_status(site, node, what, &script.output().await?).await
 }
 
-/// Turns a failed unit into an error with the end of its log.
+/// Turns a failed unit into an error with its cause, and keeps its log in the lab's directory.
 async fn check_status(
     site: &Site,
     node: &NodeName,
@@ -157,10 +159,15 @@ async fn check_status(
     );
     let mut log = session(site, node)?.script(tail).run().await?;
     log.push_str(&String::from_utf8_lossy(&output.stderr));
+    let path = site.lab.paths().failures();
+    let whole = match failure::keep(&path, &format!("{node}: {what}"), &log) {
+        Ok(()) => format!("the full output is in {path}"),
+        Err(_) => "the full output is in /var/log/regent/kubeadm.log on the node".to_owned(),
+    };
     Err(ReconcileError::Kubeadm {
         node: node.clone(),
         what,
-        log,
+        log: format!("{}{whole}", failure::cause(&log)),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use regent_infra::site::Site;
+use regent_model::event::by_cause;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan, difference};
 use serde::Serialize;
@@ -170,7 +171,7 @@ impl fmt::Display for Preview {
                 }
             }
         }
-        for refusal in &self.refusals {
+        for refusal in by_cause(self.refusals.iter().map(ToString::to_string)) {
             writeln!(f, "  !  {refusal}")?;
         }
         if self.rounds.is_empty() && self.settings.is_empty() && self.refusals.is_empty() {
