@@ -1,6 +1,6 @@
 //! A new host node of an adopted cluster is a copy of its peers.
 //!
-//! This file chooses a peer and reads it, and changes nothing. The submodules are pure: they decide what the node gets
+//! This file, `copy` and `supply` choose a peer and read it, and change nothing. The others are pure: they decide what the node gets
 //! ([`Replica`]) and what its server lacks ([`Gap`]). The preflight reports the gaps, and `actions::copy_peer` applies
 //! the rest. A peer's files may contain secrets, so they pass only through regent's memory.
 
@@ -10,11 +10,14 @@ mod copy;
 mod extra_pods;
 mod facts;
 mod files;
+pub(super) mod images;
 mod kubelet;
 mod packages;
+mod registries;
 mod replica;
 mod static_pods;
 mod substitution;
+mod supply;
 #[cfg(test)]
 mod tests;
 mod units;
@@ -27,7 +30,7 @@ pub(super) use replica::MergedPod;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use regent_clients::kubernetes::{Kubernetes, KubernetesError};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, brings_network};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_infra::{os, server_checks};
@@ -36,6 +39,7 @@ use regent_model::event::chain;
 use regent_model::plan::{NodeKind, NodePlan, Plan};
 use serde_json::Value;
 
+use self::images::{Images, Purpose};
 use self::substitution::Substitution;
 use crate::actions::control_plane::ASK;
 use crate::lookup::session;
@@ -118,21 +122,36 @@ pub(crate) struct Cluster {
     kubelet: Value,
     proxy: Value,
     pub(crate) nodes: Vec<Value>,
+    /// The images of kube-proxy, the CNI plugin and CoreDNS.
+    images: Images,
 }
 
 impl Cluster {
     pub(crate) async fn read(kubernetes: &Kubernetes) -> Result<Self, KubernetesError> {
-        let (configuration, kubelet, proxy, nodes) = futures::try_join!(
+        let (configuration, kubelet, proxy, nodes, daemon_sets, founded) = futures::try_join!(
             kubernetes.cluster_configuration(),
             kubernetes.config_value("kube-system", "kubelet-config", "kubelet"),
             kubernetes.config_value("kube-system", "kube-proxy", "config.conf"),
             kubernetes.node_objects(),
+            kubernetes.daemon_set_objects::<Value>(),
+            kubernetes.founded(),
         )?;
+        let mut images = Images::default();
+        images.add(
+            Purpose::Dns,
+            founded.addons.get("coredns").map(String::as_str),
+        );
+        for set in &daemon_sets {
+            if set["metadata"]["name"] == "kube-proxy" || brings_network(set) {
+                images.add_pod(Purpose::Network, &set["spec"]["template"]);
+            }
+        }
         Ok(Self {
             configuration,
             kubelet: document(&kubelet.unwrap_or_default()),
             proxy: document(&proxy.unwrap_or_default()),
             nodes,
+            images,
         })
     }
 }

@@ -19,6 +19,7 @@ use self::configuration::{Amendment, PATCHES};
 use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{host, kubeadm};
 use crate::lookup::session;
+use crate::peers::images::Purpose;
 use crate::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
 use crate::{ReconcileError, Refusal};
 
@@ -66,7 +67,6 @@ async fn is_installed(site: &Site, node: &NodePlan) -> Result<bool, ReconcileErr
 
 /// A joining node's peer, as it is now.
 pub(crate) struct Source {
-    kubernetes: Kubernetes,
     cluster: Cluster,
     copy: PeerCopy,
 }
@@ -81,11 +81,7 @@ impl Source {
         let cluster = patiently(API_RETRY_TIMEOUT, || Cluster::read(&kubernetes)).await?;
         let found = peers::find(site, node, &cluster.nodes).await;
         let copy = PeerCopy::read(site, &site.plan, &cluster, Server::Node(node), &found).await?;
-        Ok(copy.map(|copy| Self {
-            kubernetes,
-            cluster,
-            copy,
-        }))
+        Ok(copy.map(|copy| Self { cluster, copy }))
     }
 
     /// Whether the peer's control plane is copied, with the files that it reads.
@@ -109,12 +105,11 @@ impl Source {
         let inputs = (&self.copy, &self.cluster.configuration);
         let pods =
             write_patches(site, node, inputs, &amendment, &replica.certificate_names).await?;
-        let all = pods.iter().map(|it| &it.pod);
-        let all: Vec<&Value> = all
-            .chain(replica.extra_pods.iter().map(|it| &it.pod))
-            .collect();
-        let wanted = images::needed(&self.kubernetes, &all, replica.sandbox.as_deref()).await?;
-        images::provide(site, node, &self.copy.peer, &wanted).await?;
+        let mut wanted = self.copy.images_beside_control_plane(&self.cluster);
+        for merged in &pods {
+            wanted.add_pod(Purpose::Join, &merged.pod);
+        }
+        images::provide(site, node, &self.copy, wanted).await?;
         self.report(site, node, &pods);
         Ok(amendment.text()?)
     }

@@ -192,7 +192,7 @@ fn tls_lines(tls: &Value) -> String {
 }
 
 /// `HOST[:PORT]` of a URL, which may lack its scheme.
-fn authority(url: &str) -> &str {
+pub(super) fn authority(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.split('/').next().unwrap_or(rest)
 }

@@ -30,9 +30,9 @@ pub(crate) struct PeerCopy {
     pub(crate) modules: BTreeSet<String>,
     /// The paths that exceed the limits.
     too_large: Vec<String>,
-    node: NodePlan,
-    own: Facts,
-    peers: Facts,
+    pub(super) node: NodePlan,
+    pub(super) own: Facts,
+    pub(super) peers: Facts,
 }
 
 impl PeerCopy {

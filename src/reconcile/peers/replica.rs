@@ -236,7 +236,7 @@ pub(crate) struct MergedPod {
     pub(crate) edits: Vec<String>,
 }
 
-fn tag(pod: &Value) -> Option<&str> {
+pub(super) fn tag(pod: &Value) -> Option<&str> {
     let image = text(&pod["spec"]["containers"][0]["image"]);
     image.split('@').next()?.rsplit(':').next()
 }

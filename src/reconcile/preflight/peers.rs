@@ -98,8 +98,14 @@ async fn compare(
     );
     let gaps = async {
         match PeerCopy::read(site, plan, cluster, Server::New(node), &found).await? {
-            Some(copy) => copy.compare(site, plan, &needs).await,
-            None => Ok(vec![peers::no_peer()]),
+            Some(copy) => {
+                let (settings, images) = futures::try_join!(
+                    copy.compare(site, plan, &needs),
+                    copy.image_gaps(site, plan, cluster)
+                )?;
+                Ok([settings, images].concat())
+            }
+            None => Ok::<_, ReconcileError>(vec![peers::no_peer()]),
         }
     };
     let (mut gaps, packages) =

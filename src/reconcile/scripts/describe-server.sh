@@ -50,7 +50,7 @@ if command -v containerd >/dev/null; then
 	containerd --version | awk '{ sub("^v", "", $3); print "containerd", $3 }'
 	! grep -qs /usr/local/bin/containerd /var/lib/regent-node/host/record || echo 'containerd-of regent'
 	containerd config dump | sed -n "s/^ *sandbox\(_image\)\{0,1\} = ['\"]\(..*\)['\"].*/sandbox \2/p"
-	files /etc/containerd/*.toml /etc/containerd/*/*.toml
+	files /etc/containerd/*.toml /etc/containerd/*/*.toml /etc/containerd/certs.d/*/hosts.toml
 	for registry in /etc/containerd/certs.d/*; do [ ! -d "$registry" ] || echo "registry ${registry##*/}"; done
 fi
 exit 0

@@ -27,6 +27,9 @@ impl<'a> Amendment<'a> {
     pub(super) fn new(plan: &'a Plan, recorded: Option<&'a Plan>, join: &str) -> Self {
         let mut join = document(join);
         join["patches"] = json!({ "directory": PATCHES });
+        // regent provides the images. kubeadm would also insist on its own tags of CoreDNS and pause, which the cluster
+        // may not use.
+        join["nodeRegistration"]["imagePullPolicy"] = json!("Never");
         Self {
             plan,
             recorded: recorded.unwrap_or(plan),

@@ -1,135 +1,128 @@
 //! Gives a joining node the cluster's own images: pulled as its peers pull them, or else copied from the peer.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use regent_clients::kubernetes::{Kubernetes, brings_network, patiently};
 use regent_infra::node::{script_file, sending};
 use regent_infra::site::Site;
-use regent_model::event::chain;
+use regent_model::event::{abridged, chain};
 use regent_model::plan::NodePlan;
-use serde_json::Value;
+use regent_model::text::printable;
+use regent_store::oci::Reference;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::lookup::session;
+use crate::peers::images::{Images, NAMED, Purpose};
+use crate::peers::{PeerCopy, Server};
 use crate::{ReconcileError, Refusal};
 
 /// The time for pulling all images at once: some 500 MB at 2 MB/s.
 const PULL_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The largest image that is copied. It passes through regent's memory. Cilium's has 250 MB.
-const MAX_IMAGE: usize = 1 << 30;
+/// The largest archive that is copied. It passes through regent's memory. A control plane with Cilium has 500 MB.
+const MAX_ARCHIVE: usize = 2 << 30;
 
-/// Returns the images without which a node with these static pods does not become Ready.
-pub(super) async fn needed(
-    kubernetes: &Kubernetes,
-    pods: &[&Value],
-    sandbox: Option<&str>,
-) -> Result<Wanted, ReconcileError> {
-    let sets: Vec<Value> = patiently(API_RETRY_TIMEOUT, || kubernetes.daemon_set_objects()).await?;
-    let sets = sets
-        .iter()
-        .filter(|it| it["metadata"]["name"] == "kube-proxy" || brings_network(it));
-    let of_pods = pods.iter().flat_map(|pod| images(pod));
-    Ok(Wanted {
-        for_join: of_pods.chain(sandbox).map(str::to_owned).collect(),
-        for_network: sets
-            .flat_map(|it| images(&it["spec"]["template"]))
-            .map(str::to_owned)
-            .collect(),
-    })
-}
+/// The most characters of a failed pull's message that are shown.
+const REASON: usize = 300;
 
-/// The images that a node gets before it joins.
-pub(super) struct Wanted {
-    /// Those of its static pods and sandboxes. The join fails without them.
-    for_join: BTreeSet<String>,
-    /// Those of kube-proxy and the CNI plugin. kubelet may be able to pull them with an `imagePullSecret`.
-    for_network: BTreeSet<String>,
-}
-
-fn images(pod: &Value) -> Vec<&str> {
-    let lists = ["containers", "initContainers"].map(|key| pod["spec"][key].as_array());
-    let containers = lists.into_iter().flatten().flatten();
-    let images = containers.filter_map(|it| it["image"].as_str());
-    images.filter(|image| !image.starts_with('-')).collect()
-}
-
-/// Pulls the images on the node, and copies from the peer those that cannot be pulled.
+/// Pulls the images that the node lacks, and copies from the peer, in one archive, those that cannot be pulled.
 pub(super) async fn provide(
     site: &Site,
     node: &NodePlan,
-    peer: &NodePlan,
-    wanted: &Wanted,
+    copy: &PeerCopy,
+    mut wanted: Images,
 ) -> Result<(), ReconcileError> {
-    let session = session(site, &node.name)?;
-    let list = session.command(["ctr", "--namespace", "k8s.io", "images", "list", "--quiet"]);
-    let (present, seconds) = (list.run().await?, PULL_TIMEOUT.as_secs().to_string());
-    let all = wanted.for_join.union(&wanted.for_network);
-    let missing = all.filter(|image| present.lines().all(|it| it != image.as_str()));
-    let pulls = missing.map(async |image| {
-        let pull = script_file!("../../scripts/pull-cluster-image.sh").with([
-            seconds.as_str(),
-            "crictl",
-            image.as_str(),
-        ]);
-        let output = session
-            .script(pull)
-            .deadline(PULL_TIMEOUT * 2)
-            .output()
-            .await?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let reason = said.lines().next_back().unwrap_or("the pull timed out");
-        let reason: String = reason.chars().take(400).collect();
-        Ok::<_, ReconcileError>((output.status != 0).then_some((image, reason)))
-    });
-    let (name, from) = (&node.name, &peer.name);
-    for (image, reason) in try_join_all(pulls).await?.into_iter().flatten() {
-        let problem = match copy(site, node, peer, image).await {
-            Ok(()) => {
-                site.events.warn(format!(
-                    "{name} cannot pull {image}, and got the copy of {from}: {reason}"
-                ));
-                continue;
-            }
-            Err(why) => format!("cannot pull {image} ({reason}), nor copy it from {from} ({why})"),
+    let (name, peer) = (&node.name, &copy.peer.name);
+    let supply = copy.supply(site, Server::Node(node), &mut wanted).await?;
+    let pulls = wanted.0.iter().map(async |(image, purpose)| {
+        let is_last_resort = *purpose == Purpose::Join && !supply.can_copy(image);
+        let failure = match supply.may_pull(image) || is_last_resort {
+            true => pull(site, node, image).await?,
+            false => Some(format!("{} is unreachable", image.registry)),
         };
-        if wanted.for_join.contains(image) {
-            return Err(ReconcileError::Refused(vec![Refusal {
-                node: Some(name.clone()),
-                seen: problem,
-                mend: "the node has not joined; let its server reach the registry, or list an archive of the image under \
-                       `images` in cluster.yaml, and run `regent up`"
-                    .to_owned(),
-            }]));
+        Ok::<_, ReconcileError>(failure.map(|why| (image, why)))
+    });
+    let failed = try_join_all(pulls).await?.into_iter().flatten();
+    let (on_peer, mut lacking): (Vec<_>, Vec<_>) =
+        failed.partition(|(image, _)| supply.can_copy(image));
+    let mut obstacle = "it has no usable copy".to_owned();
+    if let Some((_, why)) = on_peer.first() {
+        match transfer(site, node, &copy.peer, &names(&on_peer)).await {
+            Ok(()) => site.events.note(format!(
+                "{name} got these images from {peer}, because it cannot pull them ({why}): {}",
+                abridged(&names(&on_peer), NAMED)
+            )),
+            Err(error) => {
+                obstacle = chain(&error);
+                lacking.extend(on_peer);
+            }
         }
+    }
+    let Some((_, why)) = lacking.first() else {
+        return Ok(());
+    };
+    let images = abridged(&names(&lacking), NAMED);
+    let problem = format!("cannot pull {images} ({why}), nor copy from {peer} ({obstacle})");
+    if lacking
+        .iter()
+        .all(|(image, _)| wanted.0.get(image) != Some(&Purpose::Join))
+    {
         site.events
             .warn(format!("{name}: {problem}; kubelet will try again"));
+        return Ok(());
     }
-    Ok(())
+    Err(ReconcileError::Refused(vec![Refusal {
+        node: Some(name.clone()),
+        seen: problem,
+        mend: "the node has not joined; let its server reach the registry, or list an archive of the images under \
+               `images` in cluster.yaml, and run `regent up`"
+            .to_owned(),
+    }]))
 }
 
-/// Copies an image from the peer's containerd, or says why it cannot.
-async fn copy(site: &Site, node: &NodePlan, peer: &NodePlan, image: &str) -> Result<(), String> {
-    if node.architecture != peer.architecture {
-        return Err("it has another architecture".to_owned());
-    }
-    let copied = async {
-        let deadline = sending(MAX_IMAGE as u64);
-        let export = script_file!("../../scripts/export-image.sh").with([image]);
-        let export = session(site, &peer.name)?.script(export).at_most(MAX_IMAGE);
-        let archive = export.deadline(deadline).run_bytes().await?;
-        let import = session(site, &node.name)?.command([
-            "ctr",
-            "--namespace",
-            "k8s.io",
-            "images",
-            "import",
-            "-",
-        ]);
-        import.stdin(archive).deadline(deadline).run().await?;
-        Ok::<_, ReconcileError>(())
-    };
-    copied.await.map_err(|error| chain(&error))
+fn names(failed: &[(&Reference, String)]) -> Vec<String> {
+    failed.iter().map(|(image, _)| image.to_string()).collect()
+}
+
+/// Pulls an image on the node, and returns why that failed.
+async fn pull(
+    site: &Site,
+    node: &NodePlan,
+    image: &Reference,
+) -> Result<Option<String>, ReconcileError> {
+    let arguments = [
+        PULL_TIMEOUT.as_secs().to_string(),
+        "crictl".to_owned(),
+        image.to_string(),
+    ];
+    let script = script_file!("../../scripts/pull-cluster-image.sh").with(arguments);
+    let pull = session(site, &node.name)?.script(script);
+    let output = pull.deadline(PULL_TIMEOUT * 2).output().await?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let reason = stdout.lines().next_back().unwrap_or("the pull timed out");
+    Ok((output.status != 0).then(|| printable(reason, REASON)))
+}
+
+/// Copies images from the peer's containerd to the node's.
+async fn transfer(
+    site: &Site,
+    node: &NodePlan,
+    peer: &NodePlan,
+    images: &[String],
+) -> Result<(), ReconcileError> {
+    let deadline = sending(MAX_ARCHIVE as u64);
+    let export = ["ctr", "--namespace", "k8s.io", "images", "export", "-"];
+    let export = export.into_iter().chain(images.iter().map(String::as_str));
+    let export = session(site, &peer.name)?
+        .command(export)
+        .at_most(MAX_ARCHIVE);
+    let archive = export.deadline(deadline).run_bytes().await?;
+    // Standard input carries the archive, so the script is an argument.
+    let script = script_file!("../../scripts/import-copied-images.sh").text;
+    let (script, platform) = (
+        format!(": import-copied-images.sh\n{script}"),
+        format!("linux/{}", node.architecture),
+    );
+    let import = session(site, &node.name)?.command(["sh", "-c", &script, "import", &platform]);
+    import.stdin(archive).deadline(deadline).run().await?;
+    Ok(())
 }
