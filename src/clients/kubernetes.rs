@@ -55,6 +55,7 @@ pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
+pub use node_metadata::JOINING;
 pub use peers::Peers;
 pub use pinned_clients::PinnedClient;
 pub use placement::{HeldLease, PlacedPod, PodQuery};

@@ -29,6 +29,13 @@ pub fn a_recreated_node_keeps_annotations_and_cordon(lab: &Lab) -> Result {
     lab.run("kubectl cordon w1")?;
     lab.run("replace w1")?;
     equal(lab.get("node w1", ".spec.unschedulable")?, "true")?;
+    // It registered with a taint, which neither the Node nor kubelet's next start has.
+    lab.ssh(
+        "w1",
+        "grep -q regent/joining /proc/$(pgrep -x kubelet)/cmdline",
+    )?;
+    let flags = lab.ssh("w1", "cat /var/lib/kubelet/kubeadm-flags.env")?;
+    lacks(flags + &lab.get("node w1", ".spec")?, "joining")?;
     let annotations = lab.get("node w1", ".metadata.annotations")?;
     contains(&annotations, r#""example.com/owner":"a""#)?;
     lacks(&annotations, "flannel").and(lacks(&annotations, "regent/"))?;

@@ -12,7 +12,7 @@ use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::node_metadata::{is_bound_to, is_controller_taint};
+use super::node_metadata::{JOINING, is_bound_to, is_controller_taint};
 use super::schedulable::{closed, transition};
 use super::status::taint_in_words;
 use super::{Kubernetes, KubernetesError, NodeStatus, failed};
@@ -96,6 +96,20 @@ impl LabelsAndTaints {
         (self.cordoned || !self.customisations().is_empty()).then_some(self)
     }
 
+    /// Whether the node must reject pods that a new Node would accept.
+    #[doc(hidden)]
+    pub fn keeps_pods_away(&self) -> bool {
+        self.cordoned || self.custom_taints().next().is_some()
+    }
+
+    fn custom_taints(&self) -> impl Iterator<Item = &String> {
+        self.taints.iter().filter(|words| {
+            taint_of(words).is_some_and(|taint| {
+                !is_controller_taint(&taint.key) && !is_kubeadms(&taint.key, &taint.effect)
+            })
+        })
+    }
+
     /// Names the labels, annotations and taints that neither kubeadm nor Kubernetes sets by default.
     #[doc(hidden)]
     pub fn customisations(&self) -> Vec<String> {
@@ -104,11 +118,7 @@ impl LabelsAndTaints {
             key == CONTROL_PLANE || key == UNBALANCED || key.starts_with("kubernetes.io/")
         };
         let labels = self.labels.keys().filter(|key| !is_default(key));
-        let taints = self.taints.iter().filter(|words| {
-            taint_of(words).is_some_and(|taint| {
-                !is_controller_taint(&taint.key) && !is_kubeadms(&taint.key, &taint.effect)
-            })
-        });
+        let taints = self.custom_taints();
         let (removed, annotations) = (self.removed_labels.iter(), self.annotations.keys());
         labels
             .map(|key| format!("label {key}"))
@@ -300,7 +310,7 @@ fn label_changes<'a>(
         .collect()
 }
 
-/// Adds the `old` taints to a Node's, and removes kubeadm's if a user had removed it.
+/// Adds the `old` taints to a Node's, and removes [`JOINING`]. Also removes kubeadm's if a user had removed it.
 fn merged_taints(
     old: &LabelsAndTaints,
     mut taints: Vec<api::Taint>,
@@ -315,6 +325,7 @@ fn merged_taints(
         old.taints
             .contains(&taint_in_words(&taint.key, value, &taint.effect))
     };
+    taints.retain(|one| one.key != JOINING);
     if old.labels.contains_key(CONTROL_PLANE) {
         taints.retain(|one| !is_kubeadms(&one.key, &one.effect) || had(one) || is_planned(one));
     }

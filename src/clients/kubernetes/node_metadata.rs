@@ -56,8 +56,12 @@ const ADDRESS_SETTINGS: [&str; 4] = [
 /// Field managers of Kubernetes' own components.
 const COMPONENTS: [&str; 3] = ["kubeadm", "kubelet", "kube-controller-manager"];
 
+/// The key of the taint with which a node registers until it has its cordon and taints.
+pub const JOINING: &str = "regent/joining";
+
 /// Key prefixes of taints that a controller adds and removes as a node's state changes.
-const CONTROLLER_TAINTS: [&str; 7] = [
+const CONTROLLER_TAINTS: [&str; 8] = [
+    JOINING,
     "node.kubernetes.io/",
     "node.cloudprovider.kubernetes.io/",
     "node.cluster.x-k8s.io/",

@@ -21,8 +21,8 @@ use regent_model::plan::{NodePlan, NodeRole};
 
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{
-    control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd, renew,
-    shell,
+    control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd,
+    node_settings, renew, shell,
 };
 use crate::lookup::{api_server, holds, kept, planned, read_pki_files, session};
 use crate::observe::state::kubeadm::{ETCD_CLIENT, whole};
@@ -311,7 +311,8 @@ pub(crate) async fn join(
         // Without this directory, kubelet logs an error every second.
         first.push_str("mkdir -p /etc/kubernetes/manifests\n");
     }
-    let mut config = render::kubeadm::join(&site.plan, plan, secrets)?;
+    let (registered, forget_taint) = node_settings::registration(site, plan);
+    let mut config = render::kubeadm::join(&site.plan, &registered, secrets)?;
     if let Some(peer) = &peer {
         config = Box::pin(peer.apply(site, plan, &config)).await?;
     }
@@ -335,7 +336,11 @@ pub(crate) async fn join(
     let certificate = site.plan.layout.pki(renew::CERTIFICATE);
     let attach = renew::cross::keep(site, plan, &secrets.ca, &certificate).await?;
     let clean_up = peer.map(|_| copy_peer::remove_patches());
-    let then = shell::all_of(attach.into_iter().chain(join_etcd).chain(clean_up));
+    let then = shell::all_of(
+        [attach, join_etcd, clean_up, forget_taint]
+            .into_iter()
+            .flatten(),
+    );
     let run = Invocation {
         what: "kubeadm join",
         arguments: &(arguments + &super::host_kubeadm::preflight_flags(plan)),

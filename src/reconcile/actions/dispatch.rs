@@ -350,6 +350,9 @@ impl<'a> Reconciler<'a> {
         let timeouts = Capabilities::of(&self.site.plan).timeouts;
         let started = Instant::now();
         let mut last = Vec::new();
+        if let Ok(kubernetes) = self.kubernetes().await {
+            Box::pin(node_settings::release_joined(self.site, &kubernetes)).await;
+        }
         loop {
             let looked = Instant::now();
             let world = self.look().await?;

@@ -6,9 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
+use regent_clients::kubernetes::{
+    JOINING, Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently,
+};
 use regent_infra::lab::Record;
+use regent_infra::node::script_file;
 use regent_infra::site::Site;
+use regent_model::config::Taint;
 use regent_model::event::{abridged, chain};
 use regent_model::name::NodeName;
 use regent_model::node_time;
@@ -19,7 +23,7 @@ use crate::actions::serving;
 use crate::lookup::planned;
 use crate::{Outcome, ReconcileError, wait};
 
-/// The interval of checks for a joining node's Node. Pods can be scheduled there until its cordon and taints are back.
+/// The interval of checks for a joining node's Node.
 const POLL: Duration = Duration::from_millis(100);
 
 /// How long a Node may take to appear after `kubeadm join` has ended.
@@ -188,6 +192,32 @@ fn peers_in(record: &Record, wanted: &Plan, nodes: &[NodeStatus], node: &NodePla
         }
     }
     peers
+}
+
+/// Returns the plan with which a node registers, and the script to run after its join, if it needs any. A node that will
+/// reject pods has the taint [`JOINING`] until its settings are applied.
+pub(super) fn registration(site: &Site, node: &NodePlan) -> (NodePlan, Option<String>) {
+    let mut node = node.clone();
+    if !pending(site, &node.name).is_some_and(|it| it.keeps_pods_away()) {
+        return (node, None);
+    }
+    node.taints.push(Taint {
+        key: JOINING.to_owned(),
+        value: String::new(),
+        effect: "NoSchedule".to_owned(),
+    });
+    let forget = script_file!("../scripts/forget-registration-taint.sh");
+    (node, Some(forget.with([JOINING])))
+}
+
+/// Applies the settings of nodes that an interrupted run has left with the taint [`JOINING`], which keeps CoreDNS away too.
+/// [`finish`] retries what fails here.
+pub(super) async fn release_joined(site: &Site, kubernetes: &Kubernetes) {
+    for (name, settings) in site.lab.with_record(|it| it.to_bear.clone()) {
+        if settings.keeps_pods_away() && site.plan.node(&name).is_some() {
+            let _ = apply(site, kubernetes, &name).await;
+        }
+    }
 }
 
 /// Runs a node's `join`, and applies its recorded settings as soon as its Node exists. [`finish`] retries what fails here.

@@ -190,3 +190,19 @@ fn annotations_with_the_old_address_stay_with_the_old_machine() {
         ["exporter", overwrite]
     );
 }
+
+#[test]
+fn one_patch_replaces_the_joining_taint_by_the_cordon_and_taints() {
+    let old = LabelsAndTaints {
+        taints: vec!["gpu=yes:NoSchedule".to_owned()],
+        cordoned: true,
+        ..LabelsAndTaints::default()
+    };
+    let joined = json!({ "spec": { "taints": [{ "key": JOINING, "effect": "NoSchedule" }] } });
+    let patch = missing(&old, &serde_json::from_value(joined).unwrap(), &[]).unwrap();
+    let taints = json!([{ "key": "gpu", "value": "yes", "effect": "NoSchedule" }]);
+    assert_eq!(
+        patch["spec"],
+        json!({ "taints": taints, "unschedulable": true })
+    );
+}

@@ -45,6 +45,8 @@ fn case_node_annotations() {
         assert_kept("replace");
         bench.renew().await.unwrap();
         assert_kept("--renew");
+        // Only the cordoned node has registered with a taint.
+        assert!(bench.truth.shared("tainted-w1") && !bench.truth.shared("tainted-w2"));
 
         let w1 = "w1".parse().unwrap();
         let deleted = async {
