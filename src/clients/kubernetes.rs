@@ -50,7 +50,7 @@ pub use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
 pub use forwarded::forwarded_kubeconfig;
 pub use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
-pub use inventory::{HOSTNAME, Risk, RiskKind};
+pub use inventory::{HOSTNAME, Risk, RiskKind, TemplateCache};
 pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;

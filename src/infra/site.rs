@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
+use regent_clients::kubernetes::TemplateCache;
 use regent_model::event::Events;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodeKind, NodePlan, Plan};
@@ -32,6 +33,9 @@ pub struct Site {
     pub interrupt: CancellationToken,
     /// What the user allows this operation in spite of the preflight.
     pub overrides: Overrides,
+    /// The pod templates that the data check has read for this operation.
+    #[doc(hidden)]
+    pub templates: TemplateCache,
 }
 
 /// The user's overrides of the preflight. By default there are none.
@@ -138,6 +142,7 @@ impl Site {
             events,
             interrupt: CancellationToken::new(),
             overrides: Overrides::default(),
+            templates: TemplateCache::default(),
         })
     }
 

@@ -17,13 +17,17 @@ pub use risks::{Risk, RiskKind};
 pub use selectors::HOSTNAME;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::api::ObjectMeta;
+use regent_model::name::NodeName;
 use regent_model::plan::render::addons;
 use serde::Deserialize;
+use tokio::sync::Mutex;
 
 use super::eviction::hosted;
 use super::{Fate, HostedPod, Kubernetes, KubernetesError};
@@ -36,7 +40,7 @@ pub struct Inventory {
     pods: HashMap<String, Vec<Pod>>,
     volumes: Vec<PersistentVolume>,
     budgets: Vec<PodDisruptionBudget>,
-    templates: Vec<Template>,
+    templates: Templates,
 }
 
 /// The pod template of a workload. The workload may have no pod at the moment.
@@ -95,33 +99,88 @@ pub struct Evictable {
     pub has_scratch_space: bool,
 }
 
+/// The pod templates of all workloads, which the nodes of one operation share. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+#[doc(hidden)]
+pub struct TemplateCache(Arc<Mutex<Option<(Instant, Templates)>>>);
+
+type Templates = Arc<[Template]>;
+
+/// How long cached templates are used. They only matter for workloads that have no pod on the node.
+const TEMPLATES_LAST: Duration = Duration::from_secs(300);
+
 impl Kubernetes {
     /// Reads the inventory.
     #[doc(hidden)]
     pub async fn inventory(&self) -> Result<Inventory, KubernetesError> {
-        let templates = async |path, kind| {
-            let all = self.list_in_pages::<Workload>(path, "list workloads");
-            let all = all.await?.into_iter();
-            Ok(all.filter_map(|one| one.into_template(kind)).collect())
-        };
         let budgets = "/apis/policy/v1/poddisruptionbudgets";
-        let (nodes, pods, volumes, budgets, deployments, stateful_sets, cron_jobs) = futures::try_join!(
+        let (nodes, pods, volumes, budgets, templates) = futures::try_join!(
             self.list_in_pages("/api/v1/nodes", "list the nodes"),
             self.list_in_pages("/api/v1/pods", "list pods"),
             self.list_in_pages("/api/v1/persistentvolumes", "list the volumes"),
             self.list_in_pages(budgets, "list disruption budgets"),
-            templates("/apis/apps/v1/deployments", "Deployment"),
-            templates("/apis/apps/v1/statefulsets", "StatefulSet"),
-            templates("/apis/batch/v1/cronjobs", "CronJob"),
+            self.templates(),
         )?;
-        let templates: [Vec<Template>; 3] = [deployments, stateful_sets, cron_jobs];
         Ok(Inventory {
             nodes,
             pods: by_node(pods),
             volumes,
             budgets,
-            templates: templates.into_iter().flatten().collect(),
+            templates,
         })
+    }
+
+    /// Returns [`Inventory::local_data`] of one node, without listing the pods of others.
+    #[doc(hidden)]
+    pub async fn local_data(
+        &self,
+        node: &NodeName,
+        cache: &TemplateCache,
+    ) -> Result<Vec<LocalData>, KubernetesError> {
+        let templates = async {
+            let mut cached = cache.0.lock().await;
+            match cached
+                .as_ref()
+                .filter(|(read, _)| read.elapsed() < TEMPLATES_LAST)
+            {
+                Some((_, templates)) => Ok::<_, KubernetesError>(Arc::clone(templates)),
+                None => {
+                    let templates = self.templates().await?;
+                    *cached = Some((Instant::now(), Arc::clone(&templates)));
+                    Ok(templates)
+                }
+            }
+        };
+        let pods = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+        let (nodes, pods, volumes, templates) = futures::try_join!(
+            self.list_in_pages("/api/v1/nodes", "list the nodes"),
+            self.list_in_pages(&pods, "list pods"),
+            self.list_in_pages("/api/v1/persistentvolumes", "list the volumes"),
+            templates,
+        )?;
+        let inventory = Inventory {
+            nodes,
+            pods: by_node(pods),
+            volumes,
+            budgets: Vec::new(),
+            templates,
+        };
+        Ok(inventory.local_data(node.as_str()))
+    }
+
+    async fn templates(&self) -> Result<Templates, KubernetesError> {
+        let templates = async |path, kind| {
+            let all = self.list_in_pages::<Workload>(path, "list workloads");
+            let all = all.await?.into_iter();
+            Ok::<Vec<_>, KubernetesError>(all.filter_map(|one| one.into_template(kind)).collect())
+        };
+        let (deployments, stateful_sets, cron_jobs) = futures::try_join!(
+            templates("/apis/apps/v1/deployments", "Deployment"),
+            templates("/apis/apps/v1/statefulsets", "StatefulSet"),
+            templates("/apis/batch/v1/cronjobs", "CronJob"),
+        )?;
+        let all: [Vec<Template>; 3] = [deployments, stateful_sets, cron_jobs];
+        Ok(all.into_iter().flatten().collect())
     }
 }
 

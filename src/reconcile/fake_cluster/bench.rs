@@ -165,6 +165,7 @@ impl Bench {
             events: self.events(),
             interrupt: CancellationToken::new(),
             overrides: Default::default(),
+            templates: Default::default(),
         }
     }
 

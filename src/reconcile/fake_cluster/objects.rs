@@ -82,6 +82,10 @@ impl Truth {
                 json!({ "metadata": { "name": "alone", "namespace": "default" }, "spec": spec }),
             );
         }
+        if let Some(node) = parameter("fieldSelector=spec.nodeName%3D") {
+            objects.retain(|pod| pod["spec"]["nodeName"] == node);
+            return Some((200, page(&objects, query)));
+        }
         let served = self.root.join(format!("cluster/pages-of-{resource}"));
         let served = fs::File::options().append(true).create(true).open(served);
         served.unwrap().write_all(b".").unwrap();

@@ -33,7 +33,6 @@ pub(super) const NAMED: usize = 5;
 /// What the checks of several nodes share.
 struct Check<'a> {
     site: &'a Site,
-    inventory: &'a Inventory,
     recorded: Option<IndexedPlan<'a>>,
     /// Listed when first needed, because that contacts every server. Empty if the provider does not answer.
     domains: OnceCell<Domains>,
@@ -51,14 +50,14 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
     let (nodes, wanted) = (scope.leaving.iter(), scope.wanted.indexed());
     let check = Check {
         site,
-        inventory,
         recorded: scope.recorded.map(Plan::indexed),
         domains: OnceCell::new(),
     };
     // The volumes of a host node that is not Ready are stranded already. One that is replaced comes back to them.
     let is_stranded = |node| scope.drained.contains(node) && wanted.node(node).is_none();
     let nodes = nodes.filter(|(node, disk)| **disk == Disk::Deleted || is_stranded(*node));
-    let found = nodes.map(|(node, disk)| on_node(&check, node, *disk));
+    let found =
+        nodes.map(|(node, disk)| on_node(&check, node, *disk, inventory.local_data(node.as_str())));
     let mut findings: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
     if scope.changes_version() {
         for finding in &mut findings {
@@ -87,14 +86,16 @@ pub(crate) async fn guard_disk(
         None if site.lab.place().kind(node).is_host() => Disk::Kept,
         _ => Disk::Deleted,
     };
-    let inventory = patiently(API_RETRY_TIMEOUT, || kubernetes.inventory()).await?;
+    let places = patiently(API_RETRY_TIMEOUT, || {
+        kubernetes.local_data(node, &site.templates)
+    })
+    .await?;
     let check = Check {
         site,
-        inventory: &inventory,
         recorded: record.plan.as_ref().map(Plan::indexed),
         domains: OnceCell::new(),
     };
-    let findings = on_node(&check, node, disk).await;
+    let findings = on_node(&check, node, disk, places).await;
     // A node whose disk is already gone has nothing left to lose.
     if findings.is_empty() || state(site, node).await? == DomainState::Undefined {
         return Ok(());
@@ -109,9 +110,13 @@ async fn state(site: &Site, node: &NodeName) -> Result<DomainState, ReconcileErr
     Ok(found.map_or(DomainState::Undefined, |(_, state)| state))
 }
 
-async fn on_node(check: &Check<'_>, node: &NodeName, disk: Disk) -> Vec<Finding> {
+async fn on_node(
+    check: &Check<'_>,
+    node: &NodeName,
+    disk: Disk,
+    mut places: Vec<LocalData>,
+) -> Vec<Finding> {
     let site = check.site;
-    let mut places = check.inventory.local_data(node.as_str());
     places.retain(|data| !site.overrides.discard.contains(&name(node, data)));
     // Files below a mount are on the host, and stay there.
     let recorded = check.recorded.as_ref().and_then(|plan| plan.node(node));

@@ -233,7 +233,7 @@ impl Workloads {
             let volume = json!({ "csi": { "driver": name } });
             needs.add_volume(&volume, &format!("CSIDriver {name}"), false);
         }
-        for template in &self.inventory.templates {
+        for template in self.inventory.templates.iter() {
             if let Some(pod) = &template.pod.spec {
                 needs.add_pod(pod, &template.owner, node);
             }

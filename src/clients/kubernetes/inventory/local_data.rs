@@ -79,7 +79,7 @@ impl Inventory {
                 add(path, &user, Confidence::Likely);
             }
         }
-        for template in &self.templates {
+        for template in self.templates.iter() {
             let given_up = template.pod.metadata.as_ref().is_some_and(is_given_up);
             let Some(spec) = template.pod.spec.as_ref().filter(|_| !given_up) else {
                 continue;

@@ -176,3 +176,18 @@ fn time_of_observing_and_planning() {
         }
     });
 }
+
+#[test]
+fn removing_more_workers_lists_all_pods_and_workloads_no_more_often() {
+    on_threads(async || {
+        let lists = async |removed: &[&str]| {
+            let bench = Bench::new(1, 3).founded().await;
+            bench.up_without(removed).await.unwrap();
+            ["pods", "statefulsets"]
+                .map(|it| bench.truth.read_shared(&format!("pages-of-{it}")).len())
+        };
+        let few = lists(&["w3"]).await;
+        assert!(few.iter().all(|lists| *lists > 0), "{few:?}");
+        assert_eq!(lists(&["w1", "w2", "w3"]).await, few);
+    });
+}
