@@ -26,6 +26,8 @@ enum Check {
     Tools,
     /// What a new server lacks and the nodes of an adopted cluster have
     Peers,
+    /// SSH, proxies and free space on the cluster's servers; each step still checks for itself
+    Servers,
 }
 
 impl OverrideArgs {
@@ -36,6 +38,7 @@ impl OverrideArgs {
             Check::Flags => SkippableCheck::Flags,
             Check::Tools => SkippableCheck::Tools,
             Check::Peers => SkippableCheck::Peers,
+            Check::Servers => SkippableCheck::Servers,
         });
         Overrides {
             discard: self.discard_data.iter().cloned().collect(),

@@ -61,6 +61,8 @@ pub enum SkippableCheck {
     Tools,
     /// Differences between a new server and its peers.
     Peers,
+    /// The state of the cluster's servers: SSH, proxies, free space, and clients that depend on one of them.
+    Servers,
 }
 
 /// Why a site could not be opened.

@@ -10,6 +10,7 @@ mod flag_files;
 mod node_addresses;
 mod peers;
 mod scope;
+mod servers;
 mod tools;
 
 pub(super) use admission::require_rejoin;
@@ -146,7 +147,7 @@ pub(super) async fn check(
     if scope.is_empty() && !operation.may_find_outdated_nodes(&record) {
         return Ok(report);
     }
-    let mut api = None;
+    let (mut api, mut known) = (None, Vec::new());
     if record.plan.is_some() {
         report.stopped = scope.stopped(&domains);
         let is_running = |node: &NodePlan| domains.get(&node.name) == Some(&DomainState::Running);
@@ -154,7 +155,7 @@ pub(super) async fn check(
         match connect(site, is_off).await {
             Ok((kubernetes, nodes)) => {
                 scope = Scope::of(operation, &record, &domains, &nodes);
-                api = Some(kubernetes);
+                (api, known) = (Some(kubernetes), nodes);
             }
             // Without a node to delete or drain, this is a repair, and the API is what it repairs.
             Err(_) if !scope.is_disruptive() => {}
@@ -167,10 +168,11 @@ pub(super) async fn check(
             None => Ok(Report::default()),
         }
     };
-    let (workloads, files, tools, peers) = futures::join!(
+    let (workloads, files, tools, servers, peers) = futures::join!(
         workloads,
         flag_files::check(site, api.as_ref(), &scope),
         tools::check(site, &scope),
+        Box::pin(servers::check(site, &scope, &known)),
         Box::pin(peers::check(site, api.as_ref(), &scope)),
     );
     match workloads {
@@ -180,7 +182,7 @@ pub(super) async fn check(
     report
         .findings
         .extend(node_addresses::check(scope.wanted, &scope.configured()));
-    report.findings.extend(files.into_iter().chain(tools));
+    report.findings.extend([files, tools, servers].concat());
     report.findings.extend(peers.findings);
     report.warnings.extend(peers.warnings);
     report.skip(site);

@@ -12,7 +12,7 @@ use regent_infra::site::Site;
 use regent_model::config::Endpoint;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan, NodeRole};
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 use crate::actions::control_plane;
 use crate::actions::control_plane::ASK;
@@ -49,35 +49,44 @@ pub(crate) async fn check_reaches_endpoint(
 
 async fn obstacles(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
     let endpoint = site.plan.endpoint();
-    let (address, port) = (endpoint.ip().to_string(), endpoint.port());
-    let host = site.plan.called_host().unwrap_or(&address);
+    let script = format!("place={}/{}{TRIES}", endpoint.ip(), endpoint.port());
+    let output = session(site, &node.name)?
+        .script(script)
+        .deadline(TRIES_TIMEOUT);
+    let closed = output.run().await?.contains("closed").then(|| Refusal {
+        node: Some(node.name.clone()),
+        seen: format!("it cannot connect to the control plane endpoint, {endpoint}"),
+        mend: "allow that connection in the firewalls and the load balancer, then run `regent up` to resume".to_owned(),
+    });
+    let proxied = proxied_clients(site, &site.plan, node).await?;
+    Ok(closed.into_iter().chain(proxied).collect())
+}
+
+/// Returns a refusal for each of a node's API clients that would reach the endpoint of `plan` through an HTTP proxy.
+pub(crate) async fn proxied_clients(
+    site: &Site,
+    plan: &Plan,
+    node: &NodePlan,
+) -> Result<Vec<Refusal>, ReconcileError> {
+    let endpoint = plan.endpoint();
+    let address = endpoint.ip().to_string();
+    let host = plan.called_host().unwrap_or(&address);
     let programs = match node.role {
         NodeRole::Worker => "kubelet|kube-proxy",
         _ => "kube-proxy",
     };
-    let proxied = script_file!("../scripts/list-proxied-processes.sh").with([programs]);
-    let script = format!("place={address}/{port}{TRIES}{proxied}");
+    let script = script_file!("../scripts/list-proxied-processes.sh").with([programs]);
     let output = session(site, &node.name)?
         .script(script)
         .deadline(TRIES_TIMEOUT);
     let refusal = |line: &str| {
-        let (seen, mend) = match line.split_once('=') {
-            Some((_, exceptions)) if matches_no_proxy(host, port, exceptions) => return None,
-            Some((program, _)) => (
-                format!(
-                    "its {program} would send requests for the control plane endpoint to a proxy"
-                ),
-                format!("add {host} to its NO_PROXY"),
-            ),
-            None => (
-                format!("it cannot connect to the control plane endpoint, {endpoint}"),
-                "allow that connection in the firewalls and the load balancer".to_owned(),
-            ),
-        };
-        Some(Refusal {
+        let (program, exceptions) = line.split_once('=')?;
+        (!matches_no_proxy(host, endpoint.port(), exceptions)).then(|| Refusal {
             node: Some(node.name.clone()),
-            seen,
-            mend: format!("{mend}, then run `regent up` to resume"),
+            seen: format!(
+                "its {program} would send requests for the control plane endpoint to a proxy"
+            ),
+            mend: format!("add {host} to its NO_PROXY, then run `regent up`"),
         })
     };
     Ok(output.run().await?.lines().filter_map(refusal).collect())

@@ -156,6 +156,11 @@ impl<'a> Scope<'a> {
             && !self.changes_configuration()
     }
 
+    /// Whether the user has given a node up.
+    pub(super) fn is_lost(&self, node: &NodeName) -> bool {
+        self.lost.contains(node)
+    }
+
     /// Whether pods are evicted or disks deleted.
     pub(super) fn is_disruptive(&self) -> bool {
         !self.leaving.is_empty() || !self.upgraded.is_empty()

@@ -110,7 +110,7 @@ etcd member update "$(etcd member list | cut -d , -f 1)" --peer-urls http://loca
 }
 
 /// `up` refuses to switch the endpoint while the worker's firewall blocks it, and while kube-proxy would send its
-/// requests to an HTTP proxy inherited from `kubeadm init`.
+/// requests to an HTTP proxy inherited from `kubeadm init`. The preflight foresees the proxy.
 pub fn no_node_is_sent_to_an_endpoint_that_it_cannot_reach(servers: &Servers) -> Result {
     let exempt = |addresses: &str| {
         let variables = format!("HTTPS_PROXY=http://user:secret@127.0.0.1:9 NO_PROXY={addresses}");
@@ -127,7 +127,14 @@ pub fn no_node_is_sent_to_an_endpoint_that_it_cannot_reach(servers: &Servers) ->
         "cannot connect to the control plane endpoint",
         "its kube-proxy would send requests for the control plane endpoint to a proxy",
     ];
-    lacks(servers.refuses("up", FAILED, &causes)?, "user:secret")?;
+    lacks(
+        servers.refuses("up --dry-run", FAILED, &causes[1..])?,
+        "user:secret",
+    )?;
+    lacks(
+        servers.refuses("up --skip-check servers", FAILED, &causes)?,
+        "user:secret",
+    )?;
     let proxy = servers.as_admin(1, "kubectl -n kube-system get configmap kube-proxy -o yaml")?;
     lacks(
         proxy + &servers.on(2, "grep server: /etc/kubernetes/kubelet.conf")?,
