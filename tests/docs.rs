@@ -138,6 +138,19 @@ fn example_commands_parse() {
     assert!(checked > 50, "found only {checked} commands");
 }
 
+/// RUNBOOK-SUDO: regent refuses `sudo` for a cluster that was created without it. Only a twin always needs root.
+#[test]
+fn runbooks_work_without_sudo() {
+    let mut runbooks = pages().unwrap();
+    runbooks.retain(|(page, _)| page.parent().unwrap().ends_with("runbooks"));
+    assert!(!runbooks.is_empty());
+    for (page, text) in runbooks {
+        let text = text.replace("sudo regent rehearse", "");
+        assert!(!text.contains("sudo regent"), "{}", page.display());
+        assert!(text.contains("`sudo -s`"), "{}", page.display());
+    }
+}
+
 #[test]
 fn missing_files_and_anchors_do_not_resolve() {
     let directory = tempfile::tempdir().unwrap();

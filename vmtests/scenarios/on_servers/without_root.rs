@@ -20,6 +20,13 @@ const AS_USER: &str = concat!(
 /// The switch's copy of Debian's archive, as seen from behind the jump host.
 const DEBIAN_MIRROR: &str = "REGENT_DEBIAN_MIRRORS=http://203.0.113.1/debian";
 
+/// RUNBOOK-SUDO: their first commands also work on a healthy cluster.
+const RUNBOOKS: [&str; 3] = [
+    include_str!("../../../docs/runbooks/dead-node.md"),
+    include_str!("../../../docs/runbooks/expired-certificates.md"),
+    include_str!("../../../docs/runbooks/full-etcd.md"),
+];
+
 struct User<'a> {
     servers: &'a Servers,
     home: Utf8PathBuf,
@@ -120,6 +127,13 @@ pub fn an_ordinary_user_manages_a_server(servers: &Servers) -> Result {
         ("regent list", ".local/state/regent/labs/"),
     ] {
         contains(ada.types(line)?, expected)?;
+    }
+    for runbook in RUNBOOKS {
+        let first = runbook
+            .split("```sh\n")
+            .nth(1)
+            .and_then(|it| it.split("```").next());
+        ada.types(first.ok_or("a runbook without commands")?)?;
     }
     ada.is_refused("sudo", "regent up", "run the command without sudo")?;
     // Her store has neither Go nor a Debian root.
