@@ -11,7 +11,7 @@ use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
 use crate::scenarios::on_servers::{describe, masters};
 
 /// How often each thing is timed: `REGENT_RUNS`, or three times.
-fn runs() -> usize {
+pub fn runs() -> usize {
     std::env::var("REGENT_RUNS")
         .ok()
         .and_then(|runs| runs.parse().ok())

@@ -2,10 +2,13 @@
 
 use regent::verify::{Budget, Dependency, Probe, Ruling, Verdict};
 
+use super::creation::runs;
 use super::{Spread, compare};
 use crate::harness::prelude::*;
+use crate::harness::servers::Servers;
 use crate::scenarios::baseline::gate_with_election_timeout;
 use crate::scenarios::load_balancers::{SERVICE_FAILURES, passes_power_cut, passes_scripts};
+use crate::scenarios::on_servers::{self, existing::TUNINGS};
 use crate::scenarios::tuning::on_control_plane;
 
 /// A figure's name, and its value in a run. None if it did not end while the node was off.
@@ -76,6 +79,26 @@ pub fn time_fastest_beside_fast(lab: &Lab) -> Result {
         others.map(|run| run.reasons.join("; ")).collect::<Vec<_>>(),
         Vec::<String>::new(),
     )
+}
+
+/// Cuts etcd's leader in a migrated cluster, in turn with kubeadm's timers and with those that `adopt` proposes.
+pub fn time_a_migrated_clusters_failover(servers: &Servers) -> Result {
+    let mut outages: [Vec<f64>; 2] = Default::default();
+    for at in [0, 1].repeat(runs()) {
+        servers.edit(TUNINGS[1 - at], TUNINGS[at])?;
+        servers.run("up")?;
+        // The hold outlasts the longer outage.
+        let verdict = serde_json::from_value(on_servers::survives_for(
+            servers,
+            20,
+            "--target etcd-leader",
+        )?)?;
+        outages[at].push(outage(&verdict, Probe::Write).unwrap_or(f64::INFINITY));
+    }
+    let [stock, fast] = outages.map(Spread::of);
+    println!("| median (range) | `kubeadm-docs` | `fast` | ratio |");
+    compare("outage of writes, ms", &stock, &fast);
+    Ok(())
 }
 
 /// Only etcd's current leader accepts the request to move.

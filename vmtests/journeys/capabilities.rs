@@ -89,6 +89,7 @@ capabilities! {
         EveryFailpoint, Real, "The same at every failpoint";
         Migration, Real, "Migration from one control-plane node to three, under load";
         Scaling, Real, "Recreating nodes for a new setting";
+        Timers, Real, "Changing the timers of a running cluster";
         Replacement, Real, "`replace`";
         Preflight, Real, "The preflight and the data check";
         UpgradeInPlace, Real, "Upgrades in place", "The upgrade of containerd has only stand-ins.";
@@ -132,6 +133,7 @@ capabilities! {
         Layouts, Real, "Other ports, directories, repositories and subnets, and dual stack", "No IPv6 traffic, no IPv6 as the first family, no upgrades, faults or whole rehearsal with these keys, and no `init --ssh` across subnets.";
         Peers, Real, "New nodes copy their peers", "Static pods, kubelet, containerd 1.7 and a local, unsigned apt repository. Images are pulled with `ctr`, not `crictl`.";
         PeerSettings, StandIn, "Peers with rpm, proxies, kube-vip, IPVS, cloud providers or old mirror settings", "The needs of CSI drivers were not checked against the drivers.";
+        NoRegistry, Real, "New nodes without a registry";
         OwnBalancer, Real, "An external load balancer";
         AdoptedEtcd, Real, "An adopted cluster with an external etcd";
         AdoptedUpgrade, Real, "Upgrading adopted nodes under load";

@@ -10,12 +10,16 @@ use crate::scenarios::released;
 /// Each starts from a cluster that plain kubeadm has created.
 pub fn existing_clusters() -> Vec<Journey> {
     vec![
-        journey! { "existing", 18 minutes, Sequential,
+        journey! { "existing", 25 minutes, Sequential,
             Fixture(existing::kubeadm_creates_a_cluster_with_a_shop),
             Ci(existing::an_existing_cluster_is_adopted, Adoption),
             Ci(existing::a_closed_peer_port_stops_the_migration),
-            Ci(existing::an_existing_cluster_is_migrated_under_load, Migration).alone(),
+            Ci(existing::an_image_without_a_source_stops_the_migration),
+            Ci(existing::an_existing_cluster_is_migrated_under_load, Migration, NoRegistry).alone(),
             Ci(existing::the_adopted_node_is_protected),
+            Long(existing::the_migrated_cluster_loses_its_etcd_leader).alone(),
+            Long(existing::timers_change_in_place_under_load, Timers).alone(),
+            Long(existing::host_nodes_get_a_new_token_key),
             Long(existing::an_existing_cluster_is_upgraded_under_load, AdoptedUpgrade).alone(),
             Long(existing::faults_on_the_adopted_node_end_by_themselves),
             Long(existing::the_lost_first_node_is_replaced, LostServer),

@@ -2,7 +2,7 @@
 
 use crate::benchmarks;
 use crate::runner::journey::{Journey, journey};
-use crate::scenarios::on_servers::stock_vm;
+use crate::scenarios::on_servers::{existing, stock_vm};
 use crate::scenarios::{
     application, baseline, basics, checks, external_etcd, failover, failpoints, lifecycle,
     load_balancers, matrix, operations, quorum, remote_host, safety, slowed_machines, tuning,
@@ -134,6 +134,11 @@ pub fn benchmarks() -> Vec<Journey> {
         journey! { "tuning", 35 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Bench(failover::time_fastest_beside_fast).alone(),
+        },
+        journey! { "migrated", 20 minutes, Sequential,
+            Fixture(existing::kubeadm_creates_a_cluster_with_a_shop),
+            Bench(existing::the_cluster_is_adopted_and_migrated),
+            Bench(failover::time_a_migrated_clusters_failover).alone(),
         },
         journey! { "lost-balancer", 25 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),

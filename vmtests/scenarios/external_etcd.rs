@@ -58,6 +58,21 @@ pub fn etcd_nodes_are_repaired(lab: &Lab) -> Result {
         .map(drop)
 }
 
+/// The lab's nodes are not recreated.
+pub fn a_lab_with_etcd_nodes_gets_new_timers(lab: &Lab) -> Result {
+    let uids = || lab.get("nodes", ".items[*].metadata.uid");
+    let before = uids()?;
+    lab.edit("tuning: kubeadm-docs", "tuning: fastest")?;
+    lab.up_changes_it()?;
+    lab.ssh("e3", "pgrep --full '^etcd .*--election-timeout=250'")?;
+    lab.ssh(
+        "m2",
+        "grep -x 'nodeLeaseDurationSeconds: 20' /var/lib/kubelet/config.yaml",
+    )?;
+    equal(uids()?, before)?;
+    lab.is_unchanged()
+}
+
 pub fn etcd_nodes_get_a_new_authority(lab: &Lab) -> Result {
     rotate_authority(lab, || lab.run("rotate ca").map(drop))
 }

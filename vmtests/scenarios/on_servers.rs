@@ -108,7 +108,13 @@ fn under_load(servers: &Servers, line: &str) -> Result<String> {
 /// Injects a fault under load, and checks that the run is valid, that no write is lost and that the node returns.
 #[track_caller]
 fn survives(servers: &Servers, fault: &str) -> Result<Value> {
-    let verdict = servers.verdict(&format!("{} --hold 10 {fault}", verify(servers)?))?;
+    survives_for(servers, 10, fault)
+}
+
+/// Like [`survives`], for a fault of this many seconds.
+#[track_caller]
+pub fn survives_for(servers: &Servers, hold: u8, fault: &str) -> Result<Value> {
+    let verdict = servers.verdict(&format!("{} --hold {hold} {fault}", verify(servers)?))?;
     let has_returned =
         verdict["verdict"] != "void" && verdict["recovery"]["node_serving_ms"].is_number();
     expect(has_returned, &verdict["reasons"])?;

@@ -1,11 +1,14 @@
 //! The whole life of an existing cluster, from adoption to an upgrade without regent.
 
 use super::faults::faults_inside_end_by_themselves;
-use super::{PROCESSES, add_two_more, adopt, is_of, reach_services, remove_the_first, under_load};
+use super::{
+    PROCESSES, add_two_more, adopt, findings, is_of, reach_services, remove_the_first, survives,
+    under_load,
+};
 use crate::harness::prelude::*;
 use crate::harness::regent::RECOVERED;
 use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
-use crate::harness::verdicts::no_request_failed;
+use crate::harness::verdicts::{entry, no_request_failed};
 
 /// The cluster's first release, the one that regent upgrades it to, and the one that kubeadm upgrades it to.
 const RELEASES: [&str; 3] = ["1.32.3", "1.33.4", "1.34.3"];
@@ -35,13 +38,22 @@ const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_
 /// the binaries.
 const OWN_TAR: &str = "echo TAR_OPTIONS=--exclude=bin >/etc/environment";
 
-/// One node without an endpoint, with an application that has a volume and a disruption budget.
+/// The rule with which the switch keeps the servers from its registry.
+const NO_REGISTRY: &str = "INPUT --source 198.18.0.16/28 -p tcp --dport 5000 -j DROP";
+
+/// The line of `cluster.yaml` that `adopt` writes, and the one that it proposes.
+pub const TUNINGS: [&str; 2] = ["\n  tuning: kubeadm-docs\n", "\n  tuning: fast\n"];
+
+/// One node without an endpoint, with an application that has a volume and a disruption budget. The registry is then gone.
 pub fn kubeadm_creates_a_cluster_with_a_shop(workspace: &Workspace) -> Result<Servers> {
     Servers::for_kubeadm(workspace, &RELEASES, 1, 4)?.set_up(|servers| {
         servers.init(&[])?;
         servers.on(1, &format!("{BY_HAND}\n{OWN_VARIABLES}"))?;
         servers.on(3, OWN_TAR)?;
-        servers.deploy_the_shop()
+        servers.deploy_the_shop()?;
+        servers
+            .shell(&format!("iptables --insert {NO_REGISTRY}"))
+            .map(drop)
     })
 }
 
@@ -81,8 +93,30 @@ pub fn a_closed_peer_port_stops_the_migration(servers: &Servers) -> Result {
     servers.on(2, "test ! -e /var/lib/regent-node").map(drop)
 }
 
-/// No request to the API or the application fails, and no pod restarts.
+/// NO-REGISTRY and ERROR-FLOOD. One message names both servers, and nothing has changed.
+pub fn an_image_without_a_source_stops_the_migration(servers: &Servers) -> Result {
+    const PAUSE: &str = "registry.k8s.io/pause:3.10.1";
+    let rename = |from, to| {
+        servers.on(
+            1,
+            &format!("ctr -n k8s.io images tag {from} {to}; ctr -n k8s.io images remove {from}"),
+        )
+    };
+    rename(PAUSE, "own.example/pause:1")?;
+    let cause = format!("server2, server3: cannot get {PAUSE}: ");
+    let refusals = ["up --dry-run", "up"].map(|line| servers.refuses(line, FAILED, &[&cause]));
+    rename("own.example/pause:1", PAUSE)?;
+    let [foreseen, refusal] = refusals;
+    equal(foreseen.and(refusal)?.matches(PAUSE).count(), 1)?;
+    servers.on(2, "test ! -e /var/lib/regent-node").map(drop)
+}
+
+/// NO-REGISTRY. No request to the API or the application fails, and no pod restarts.
 pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
+    contains(servers.text()?, "FREE-ADDRESS, tuning: fast}")?;
+    servers
+        .workspace()
+        .once("tuning", || servers.edit(TUNINGS[0], TUNINGS[1]))?;
     let pods = servers.run(PODS)?;
     let verdict =
         servers.while_shopping(1, || servers.keeps_serving(&under_load(servers, "up")?))?;
@@ -94,6 +128,14 @@ pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
         servers.on(server, IS_ORDINARY)?;
     }
     runs(servers, RELEASES[0], [1, 2, 3])
+}
+
+/// The same without load, for a benchmark.
+pub fn the_cluster_is_adopted_and_migrated(servers: &Servers) -> Result {
+    adopt(servers, FIRST)?;
+    add_two_more(servers)?;
+    servers.edit(TUNINGS[0], TUNINGS[1])?;
+    servers.up_changes_it()
 }
 
 pub fn the_adopted_node_is_protected(servers: &Servers) -> Result {
@@ -108,8 +150,59 @@ pub fn the_adopted_node_is_protected(servers: &Servers) -> Result {
         .map(drop)
 }
 
+/// A control-plane host node loses power, while a check asks the application.
+pub fn the_migrated_cluster_loses_its_etcd_leader(servers: &Servers) -> Result {
+    contains(findings(servers)?, "stops writes for 1 to 2 s")?;
+    let before = servers.text()?;
+    servers.append(r#"checks: [{name: api, http: "https://kubernetes.default.svc/readyz", every: 1s, budget: 30s}]"#)?;
+    let verdict = survives(servers, "--target etcd-leader");
+    servers.put("cluster.yaml", before)?;
+    equal(
+        &entry(&verdict?["checks"], "name", "api")?["held"],
+        &json!(true),
+    )?;
+    servers.is_healthy()
+}
+
+/// TUNING-FIXED. All timers change and change back. No request to the API fails, and no pod restarts.
+pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
+    const COUNT: &str = "cd /etc/kubernetes/manifests
+        cat etcd.yaml kube-controller-manager.yaml /var/lib/kubelet/config.yaml |
+            grep -c -e election-timeout=250 -e grace-period=20s -e 'nodeLeaseDurationSeconds: 20' || true";
+    servers.run(ROLLOUT)?;
+    let (pods, stock) = (servers.run(PODS)?, servers.text()?);
+    let short = stock
+        .replace(TUNINGS[1], "\n  tuning: fastest\n")
+        .replace("\npodFailover: stock\n", "\n");
+    for (file, count) in [(short, "3\n"), (stock, "0\n")] {
+        servers.put("cluster.yaml", file)?;
+        // Over HTTP/1.1, a request can cross the close of its connection, once for each API server.
+        no_request_failed(&servers.keeps_serving(&under_load(servers, "up")?)?, 3)?;
+        for server in 1..=3 {
+            equal(servers.on(server, COUNT)?, count)?;
+        }
+    }
+    equal(servers.run(PODS)?, pods)?;
+    servers.is_unchanged()
+}
+
+pub fn host_nodes_get_a_new_token_key(servers: &Servers) -> Result {
+    equal(
+        &servers.json("rotate service-account-key")?["key"],
+        &json!(2),
+    )?;
+    servers.is_healthy()?;
+    servers.is_unchanged()
+}
+
 /// One node is adopted, and regent has created two. All API servers need a volume that `cluster.yaml` cannot express.
 pub fn an_existing_cluster_is_upgraded_under_load(servers: &Servers) -> Result {
+    let open = || {
+        servers
+            .shell(&format!("iptables --delete {NO_REGISTRY}"))
+            .map(drop)
+    };
+    servers.workspace().once("open-registry", open)?;
     servers.edit(RELEASES[0], RELEASES[1])?;
     servers.passes(&under_load(servers, "up")?)?;
     contains(
