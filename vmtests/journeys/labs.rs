@@ -262,7 +262,7 @@ pub fn features() -> Vec<Journey> {
         },
         journey! { "workloads", 2 minutes, Sequential,
             Fixture(workload_impact::two_workers_come_up),
-            Long(workload_impact::a_lost_worker_shows_in_workloads),
+            Long(workload_impact::a_lost_worker_shows_in_workloads).alone(),
         },
         journey! { "empty-store", 3 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),

@@ -1,7 +1,7 @@
 //! The impact on workloads, as a real cluster reports it.
 
 use crate::harness::prelude::*;
-use crate::harness::verdicts::{entry, has};
+use crate::harness::verdicts::{entry, has, judge};
 use crate::scenarios::safety::create_all;
 
 /// A controller of idle pods that prefer `w1`, and its Service. `spec` and `container` add to the pod template.
@@ -69,10 +69,14 @@ fn workloads() -> Vec<Value> {
 /// A worker loses power under six small applications. Each is reported as what happened to it.
 pub fn a_lost_worker_shows_in_workloads(lab: &Lab) -> Result {
     create_all(lab, &workloads())?;
-    lab.run("kubectl wait --for=condition=Available --timeout=90s deployments --all")?;
     // A budget applies without `up`.
     lab.append("budgets: {services: {default/shop: 1s, default/web: 1s}}")?;
-    let verdict = lab.verdict("verify --target w1")?;
+    let verdict = judge(|| {
+        // A void run may have moved it.
+        lab.run("kubectl delete pods --selector=app=shop --field-selector=spec.nodeName=w2")?;
+        lab.run("kubectl wait --for=condition=Available --timeout=90s deployments --all")?;
+        lab.command("--json verify --target w1")
+    })?;
     expect(verdict["verdict"] == "fail", &verdict["reasons"])?;
     let impact = &verdict["workloads"];
     let service = |name| entry(&impact["services"], "name", name);
