@@ -8,27 +8,31 @@ set -eu
 staging=$1 saved=$2 turns=$(($3 * 2)) components=$4
 shift 4
 
-# Signals the components in the node's own network namespace. The kernel keeps 15 characters of a process's name.
-signal() {
-	found=1
-	for component in $components; do
-		! pkill "-$1" -x --ns $$ --nslist net "$(printf %.15s "$component")" || found=0
+# Usage: signal SIGNAL COMPONENT
+# Only the node's own network namespace is searched. The kernel keeps 15 characters of a process's name.
+signal() { pkill "-$1" -x --ns $$ --nslist net "$(printf %.15s "$2")"; }
+
+# Usage: stop COMPONENT SECONDS
+# Stops the component if it is one of those to restart, and kills it if it takes longer.
+stop() {
+	case " $components " in *" $1 "*) ;; *) return 0 ;; esac
+	signal TERM "$1" || return 0
+	left=$(($2 * 10))
+	while [ $left -gt 0 ] && signal 0 "$1"; do
+		left=$((left - 1))
+		sleep 0.1
 	done
-	return $found
+	signal KILL "$1" || true
 }
 
-# On SIGTERM, etcd hands over its leadership, the scheduler releases its lease, and the API server leaves the kubernetes
-# Service. The API server would then hold its port for up to a minute.
+# Each stops before what it depends on. The scheduler needs the API server to release its lease, and the API server needs
+# etcd to finish its requests and to leave the kubernetes Service. Watches would then keep it running for a minute. etcd
+# hands over its leadership.
 stop_components() {
-	signal TERM || return 0
-	sleep 1
-	case $components in *kube-apiserver*) pkill -KILL -x --ns $$ --nslist net kube-apiserver || true ;; esac
-	left=50
-	while [ $left -gt 0 ] && signal 0; do
-		left=$((left - 1))
-		sleep 0.2
-	done
-	signal KILL || true
+	stop kube-scheduler 2
+	stop kube-controller-manager 2
+	stop kube-apiserver 3
+	stop etcd 10
 }
 
 # Atomically replaces each path by its version below the directory $1, or removes it if there is none.

@@ -150,7 +150,7 @@ pub fn the_adopted_node_is_protected(servers: &Servers) -> Result {
         .map(drop)
 }
 
-/// A control-plane host node loses power, while a check asks the application.
+/// A control-plane host node loses power, while a check asks the API from a pod.
 pub fn the_migrated_cluster_loses_its_etcd_leader(servers: &Servers) -> Result {
     contains(findings(servers)?, "stops writes for 1 to 2 s")?;
     let before = servers.text()?;
@@ -176,8 +176,7 @@ pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
         .replace("\npodFailover: stock\n", "\n");
     for (file, count) in [(short, "3\n"), (stock, "0\n")] {
         servers.put("cluster.yaml", file)?;
-        // Over HTTP/1.1, a request can cross the close of its connection, once for each API server.
-        no_request_failed(&servers.keeps_serving(&under_load(servers, "up")?)?, 3)?;
+        no_request_failed(&servers.keeps_serving(&under_load(servers, "up")?)?, 0)?;
         for server in 1..=3 {
             equal(servers.on(server, COUNT)?, count)?;
         }
