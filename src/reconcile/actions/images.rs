@@ -1,8 +1,9 @@
-//! Imports image archives into a node's containerd.
+//! Puts images into a node's containerd, from archives or from a registry.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::time::Duration;
 
 use camino::Utf8Path;
 use regent_infra::node::{script_file, sending};
@@ -11,11 +12,19 @@ use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
 use regent_model::plan::ImageArchive;
 use regent_model::sha256::Sha256;
+use regent_model::text::printable;
 
 use crate::ReconcileError;
 use crate::lookup::{holds, planned, session, silent};
 use crate::observe::{ObserveTimeouts, look};
+use crate::operations::adopted::LENT;
 use crate::operations::upgrade;
+
+/// Enough for Kubernetes' largest image at 1 Mbit/s, and for all images of a control plane with Cilium at 2 MB/s.
+const PULL_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The most characters of a failed pull's message that are shown.
+const REASON: usize = 400;
 
 /// Loads the archives that the node does not have.
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
@@ -145,6 +154,26 @@ fn unreadable(archive: &ImageArchive, source: io::Error) -> ReconcileError {
         path: path.clone(),
         source,
     }
+}
+
+/// Where regent puts crictl on a node that has none.
+pub(super) fn lent_crictl() -> String {
+    format!("{LENT}/crictl")
+}
+
+/// Pulls an image on a node, and returns why that failed.
+pub(super) async fn pull(
+    site: &Site,
+    node: &NodeName,
+    image: &str,
+) -> Result<Option<String>, ReconcileError> {
+    let arguments = [&PULL_TIMEOUT.as_secs().to_string(), &lent_crictl(), image];
+    let script = script_file!("../scripts/pull-cluster-image.sh").with(arguments);
+    let pull = session(site, node)?.script(script);
+    let output = pull.deadline(PULL_TIMEOUT * 2).output().await?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let reason = stdout.lines().next_back().unwrap_or("the pull timed out");
+    Ok((output.status != 0).then(|| printable(reason, REASON)))
 }
 
 pub(super) async fn import(

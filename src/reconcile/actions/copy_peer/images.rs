@@ -1,28 +1,20 @@
 //! Gives a joining node the cluster's own images: pulled as its peers pull them, or else copied from the peer.
 
-use std::time::Duration;
-
 use futures::future::try_join_all;
 use regent_infra::node::{script_file, sending};
 use regent_infra::site::Site;
 use regent_model::event::{abridged, chain};
 use regent_model::plan::NodePlan;
-use regent_model::text::printable;
 use regent_store::oci::Reference;
 
+use crate::actions::images::pull;
 use crate::lookup::session;
 use crate::peers::images::{Images, NAMED, Purpose};
 use crate::peers::{PeerCopy, Server};
 use crate::{ReconcileError, Refusal};
 
-/// The time for pulling all images at once: some 500 MB at 2 MB/s.
-const PULL_TIMEOUT: Duration = Duration::from_secs(240);
-
 /// The largest archive that is copied. It passes through regent's memory. A control plane with Cilium has 500 MB.
 const MAX_ARCHIVE: usize = 2 << 30;
-
-/// The most characters of a failed pull's message that are shown.
-const REASON: usize = 300;
 
 /// Pulls the images that the node lacks, and copies from the peer, in one archive, those that cannot be pulled.
 pub(super) async fn provide(
@@ -36,7 +28,7 @@ pub(super) async fn provide(
     let pulls = wanted.0.iter().map(async |(image, purpose)| {
         let is_last_resort = *purpose == Purpose::Join && !supply.can_copy(image);
         let failure = match supply.may_pull(image) || is_last_resort {
-            true => pull(site, node, image).await?,
+            true => pull(site, name, &image.to_string()).await?,
             false => Some(format!("{} is unreachable", image.registry)),
         };
         Ok::<_, ReconcileError>(failure.map(|why| (image, why)))
@@ -81,25 +73,6 @@ pub(super) async fn provide(
 
 fn names(failed: &[(&Reference, String)]) -> Vec<String> {
     failed.iter().map(|(image, _)| image.to_string()).collect()
-}
-
-/// Pulls an image on the node, and returns why that failed.
-async fn pull(
-    site: &Site,
-    node: &NodePlan,
-    image: &Reference,
-) -> Result<Option<String>, ReconcileError> {
-    let arguments = [
-        PULL_TIMEOUT.as_secs().to_string(),
-        "crictl".to_owned(),
-        image.to_string(),
-    ];
-    let script = script_file!("../../scripts/pull-cluster-image.sh").with(arguments);
-    let pull = session(site, &node.name)?.script(script);
-    let output = pull.deadline(PULL_TIMEOUT * 2).output().await?;
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    let reason = stdout.lines().next_back().unwrap_or("the pull timed out");
-    Ok((output.status != 0).then(|| printable(reason, REASON)))
 }
 
 /// Copies images from the peer's containerd to the node's.

@@ -4,11 +4,10 @@
 //! bytes, so such a cluster gets them only if it cannot pull.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use regent_clients::kubernetes::{Kubernetes, patiently};
 use regent_infra::lab::Record;
-use regent_infra::node::{quoted, script_file};
+use regent_infra::node::quoted;
 use regent_infra::site::Site;
 use regent_model::config::Source;
 use regent_model::fan_out::try_on_nodes;
@@ -20,13 +19,10 @@ use super::{give, needed_images};
 use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{addons, images};
 use crate::lookup::{holds, session};
-use crate::operations::adopted::{self, LENT};
+use crate::operations::adopted;
 use crate::{ReconcileError, Refusal};
 
 const UPSTREAM: &str = "registry.k8s.io";
-
-/// Enough for the largest image, about 30 MB, at 1 Mbit/s.
-const PULL_TIMEOUT: Duration = Duration::from_secs(300);
 
 const LIST: &str = "ctr --namespace k8s.io images list --quiet";
 
@@ -119,7 +115,7 @@ async fn pull(
     node: &NodePlan,
     name: &str,
 ) -> Result<Option<String>, ReconcileError> {
-    let lent = format!("{LENT}/crictl");
+    let lent = images::lent_crictl();
     let has_crictl = format!("command -v crictl || test -x {lent}");
     if image
         .program("crictl", node.architecture)
@@ -128,21 +124,11 @@ async fn pull(
     {
         give(site, image, &node.name, "crictl", &lent).await?;
     }
-    let seconds = PULL_TIMEOUT.as_secs().to_string();
-    let script = script_file!("../../scripts/pull-cluster-image.sh").with([&seconds, &lent, name]);
-    let mut why = None;
-    // A second attempt keeps a hiccup of the registry from counting as no registry.
-    for _ in 0..2 {
-        let asked = session(site, &node.name)?.script(&script);
-        let output = asked.deadline(PULL_TIMEOUT * 2).output().await?;
-        if output.status == 0 {
-            return Ok(None);
-        }
-        let said = String::from_utf8_lossy(&output.stdout);
-        let last = said.lines().next_back().unwrap_or("the pull timed out");
-        why = Some(last.chars().take(400).collect());
+    match images::pull(site, &node.name, name).await? {
+        None => Ok(None),
+        // A second attempt keeps a hiccup of the registry from counting as no registry.
+        Some(_) => images::pull(site, &node.name, name).await,
     }
-    Ok(why)
 }
 
 fn cannot_pull(node: &NodePlan, name: &str, why: &str) -> ReconcileError {
