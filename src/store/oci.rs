@@ -14,8 +14,7 @@ pub use client::Client;
 pub use error::OciError;
 pub use manifest::{Descriptor, INDEX, Image, MANIFEST, Manifest, Platform};
 pub use reference::{Digest, Reference};
-pub use settings::authorities;
-pub use settings::{Credentials, Endpoint, credentials, endpoints};
+pub use settings::{Credentials, Endpoint, api_address, authorities, credentials, endpoints};
 
 /// Receives the number of bytes that were transferred since its last call.
 pub type Progress<'a> = &'a (dyn Fn(u64) + Sync);

@@ -18,6 +18,8 @@ pub use fault::{LIMIT, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
 pub use machines::Installation;
-pub use machines::{HostSettings, OUTAGE_DIR, UNINSTALL, inspection, way_in, way_to_host};
+pub use machines::{
+    HostSettings, OUTAGE_DIR, SERVER_PROXY, UNINSTALL, inspection, way_in, way_to_host,
+};
 pub use open::connect;
 pub(crate) use open::sweep;

@@ -34,6 +34,6 @@ pub(super) mod renew;
 pub(super) mod server_defaults;
 pub(super) mod serving;
 pub(super) mod setup;
-mod shell;
+pub(crate) mod shell;
 pub(super) mod twin;
 mod worker_joins;

@@ -2,7 +2,7 @@
 
 /// Puts shell text that defines functions or variables before a script. The script's first line stays first, because it
 /// names the script in logs and errors.
-pub(super) fn with_prelude(prelude: &[&str], script: &str) -> String {
+pub(crate) fn with_prelude(prelude: &[&str], script: &str) -> String {
     let (title, body) = script.split_once('\n').unwrap_or(("", script));
     format!("{title}\n{}\n{body}", prelude.join("\n"))
 }

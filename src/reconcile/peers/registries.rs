@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use regent_store::oci::api_address;
+
 use super::containerd::{self, CERTS, Containerd};
 use super::facts::Facts;
 
@@ -45,11 +47,7 @@ impl Registries {
                 .find_map(|it| files.get(it))
                 .map_or("", String::as_str),
         )?;
-        let server = match (file["server"].as_str(), registry) {
-            (Some(server), _) => server,
-            (None, "docker.io") => "registry-1.docker.io",
-            (None, own) => own,
-        };
+        let server = file["server"].as_str().unwrap_or(api_address(registry));
         let mirrors = file["host"].as_object().into_iter().flatten();
         let urls = mirrors.map(|(url, _)| url.as_str()).chain([server]);
         Some(urls.map(place).collect())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use regent_infra::node::script_file;
+use regent_infra::provider::SERVER_PROXY;
 use regent_infra::site::Site;
 use regent_model::plan::{NodeRole, Plan};
 
@@ -12,6 +13,7 @@ use super::registries::Registries;
 use super::static_pods::COMPONENTS;
 use super::{Cluster, Gap, PeerCopy, Server, replica};
 use crate::ReconcileError;
+use crate::actions::shell;
 
 impl PeerCopy {
     /// The images of the cluster's add-ons, and of the node's sandboxes and its static pods other than kubeadm's.
@@ -96,6 +98,7 @@ impl PeerCopy {
         let known: Vec<_> = known.collect();
         let places: BTreeSet<_> = known.iter().flat_map(|(_, places)| places).collect();
         let script = script_file!("../scripts/list-closed-ports.sh").with(places);
+        let script = shell::with_prelude(&[SERVER_PROXY], &script);
         let closed = server.run(site, script).await?;
         let is_closed = |place: &String| closed.lines().any(|it| it == place);
         let unreachable = known

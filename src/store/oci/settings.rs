@@ -29,6 +29,14 @@ pub struct Endpoint {
     pub tls: RegistryTls,
 }
 
+/// Returns the `HOST[:PORT]` at which a registry serves its API.
+pub fn api_address(registry: &str) -> &str {
+    match registry {
+        "docker.io" => "registry-1.docker.io",
+        own => own,
+    }
+}
+
 impl Endpoint {
     /// Returns the registry itself.
     pub(super) fn of(registries: &Registries, host: &str) -> Self {
@@ -47,10 +55,7 @@ impl Endpoint {
 
     /// Returns the `HOST[:PORT]` to connect to. Docker Hub's API is not at `docker.io`.
     pub fn address(&self) -> &str {
-        match self.host.as_str() {
-            "docker.io" => "registry-1.docker.io",
-            host => host,
-        }
+        api_address(&self.host)
     }
 
     /// Returns `SCHEME://HOST[:PORT]`, without the prefix.

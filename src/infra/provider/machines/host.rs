@@ -46,6 +46,9 @@ pub(super) const SCRIPT: &str = concat!(
     "\n\"$@\"\n",
 );
 
+/// Shell text that defines `server_proxy`, which prints the server's proxy variables, and the filter `has_proxy`.
+pub const SERVER_PROXY: &str = include_str!("host/proxy.sh");
+
 /// The command with which an administrator removes a host node without regent.
 pub const UNINSTALL: &str = "sh /var/lib/regent-node/host.sh uninstall";
 

@@ -17,7 +17,7 @@ use super::{
 };
 
 pub use host::Installation;
-pub use host::{HostSettings, UNINSTALL, inspection};
+pub use host::{HostSettings, SERVER_PROXY, UNINSTALL, inspection};
 use machine::Machine;
 pub use machine::{way_in, way_to_host};
 pub(super) use nodes::Machines;
