@@ -1,11 +1,13 @@
 //! Asks a new server and its peer which images they have, and which registries the server reaches. Changes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use regent_infra::node::script_file;
 use regent_infra::provider::SERVER_PROXY;
 use regent_infra::site::Site;
+use regent_model::event::chain;
 use regent_model::plan::{NodeRole, Plan};
+use serde_json::Value;
 
 use super::facts::{Facts, text};
 use super::images::{Images, Purpose, Supply, is_listed};
@@ -34,42 +36,31 @@ impl PeerCopy {
         cluster: &Cluster,
     ) -> Result<Vec<Gap>, ReconcileError> {
         let mut images = self.images_beside_control_plane(cluster);
+        let mut gaps = Vec::new();
         if self.node.role == NodeRole::ControlPlane {
-            self.add_control_plane_images(site, cluster, &mut images)
-                .await?;
+            let list = script_file!("../scripts/list-kubeadm-images.sh")
+                .with([cluster.configuration.to_string()]);
+            let kubeadms = Server::Node(&self.peer).run(site, list).await;
+            let version = text(&cluster.configuration["kubernetesVersion"]);
+            let pods = (&self.replica.control_plane, self.node.has_member());
+            let listed = kubeadms.as_deref().unwrap_or_default();
+            if let (false, Err(error)) = (
+                add_control_plane(&mut images, pods, version, listed),
+                &kubeadms,
+            ) {
+                gaps.push(Gap::warning(
+                    format!("kubeadm cannot list the control plane's images, so the preflight has not checked them: {}", chain(error)),
+                    format!("make sure that the server can pull those of Kubernetes {version}"),
+                ));
+            }
         }
         let in_archive = |name: String| plan.images.iter().any(|it| it.names.contains(&name));
         images.0.retain(|image, _| !in_archive(image.to_string()));
         let supply = self
             .supply(site, Server::New(&self.node), &mut images)
             .await?;
-        Ok(supply.gaps(&images, &self.peer.name))
-    }
-
-    /// A component gets the peer's images, or kubeadm's if the peer lacks its pod or runs another version.
-    async fn add_control_plane_images(
-        &self,
-        site: &Site,
-        cluster: &Cluster,
-        images: &mut Images,
-    ) -> Result<(), ReconcileError> {
-        let list = script_file!("../scripts/list-kubeadm-images.sh")
-            .with([cluster.configuration.to_string()]);
-        let kubeadms = Server::Node(&self.peer).run(site, list).await?;
-        let pods = &self.replica.control_plane;
-        let version = text(&cluster.configuration["kubernetesVersion"]).replace('+', "_");
-        let is_current = pods.get("kube-apiserver").and_then(replica::tag) == Some(&version);
-        for (name, _) in COMPONENTS {
-            let kubeadms = kubeadms
-                .lines()
-                .find(|it| it.contains(&format!("/{name}:")));
-            match pods.get(name).filter(|_| is_current || kubeadms.is_none()) {
-                Some(pod) => images.add_pod(Purpose::Join, pod),
-                None if name == "etcd" && !self.node.has_member() => {}
-                None => images.add(Purpose::Join, kubeadms),
-            }
-        }
-        Ok(())
+        gaps.extend(supply.gaps(&images, &self.peer.name));
+        Ok(gaps)
     }
 
     /// Removes from `images` those that the server has, and returns where it can get the others.
@@ -109,5 +100,66 @@ impl PeerCopy {
             is_foreign: self.node.architecture != self.peer.architecture,
             unreachable: unreachable.map(|(it, _)| (*it).clone()).collect(),
         })
+    }
+}
+
+/// Adds the images of a new node's control plane: the peer's, or those that kubeadm has `listed` if the peer lacks the pod or
+/// does not run the cluster's `version`. Returns whether the peer's pods alone have decided them all.
+fn add_control_plane(
+    images: &mut Images,
+    (pods, has_member): (&BTreeMap<&str, Value>, bool),
+    version: &str,
+    listed: &str,
+) -> bool {
+    let tag = pods.get("kube-apiserver").and_then(replica::tag);
+    let is_current = tag == Some(&version.replace('+', "_"));
+    let mut is_as_peer = is_current;
+    for (name, _) in COMPONENTS {
+        let kubeadms = listed.lines().find(|it| it.contains(&format!("/{name}:")));
+        match pods.get(name).filter(|_| is_current || kubeadms.is_none()) {
+            Some(pod) => images.add_pod(Purpose::Join, pod),
+            None if name == "etcd" && !has_member => {}
+            None => {
+                is_as_peer = false;
+                images.add(Purpose::Join, kubeadms);
+            }
+        }
+    }
+    is_as_peer
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// NO-REGISTRY
+    #[test]
+    fn kubeadm_names_the_images_that_the_peers_pods_cannot() {
+        let pod = |name| json!({ "spec": { "containers": [{ "image": format!("own.example/{name}:v1.33.4") }] } });
+        let names = [
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+        ];
+        let pods = BTreeMap::from(names.map(|name| (name, pod(name))));
+        let listed = "k8s.example/kube-apiserver:v1.34.3\nk8s.example/etcd:3.6.5-0\n";
+        let of = |version, has_member| {
+            let mut images = Images::default();
+            let is_as_peer = add_control_plane(&mut images, (&pods, has_member), version, listed);
+            let names = images.0.keys().map(ToString::to_string);
+            let kubeadms: Vec<_> = names.filter(|it| it.starts_with("k8s.example/")).collect();
+            (is_as_peer, kubeadms.join(" "))
+        };
+        assert_eq!(of("v1.33.4", false), (true, String::new()));
+        assert_eq!(
+            of("v1.33.4", true),
+            (false, "k8s.example/etcd:3.6.5-0".to_owned())
+        );
+        assert_eq!(
+            of("v1.34.3", false),
+            (false, "k8s.example/kube-apiserver:v1.34.3".to_owned())
+        );
     }
 }
