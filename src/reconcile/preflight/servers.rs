@@ -34,7 +34,7 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) 
             match node.kind() {
                 NodeKind::Adopted if stays && moves => follows_endpoint(site, scope, node).await,
                 // After a move, other nodes no longer depend on this one.
-                NodeKind::Adopted if !stays && !moves => is_needed(site, node).await,
+                NodeKind::Adopted if !stays && !moves => is_needed(site, scope, node).await,
                 _ if scope.upgraded.contains(&node.name) => {
                     lacks_space(site, scope, node).await.into_iter().collect()
                 }
@@ -72,8 +72,15 @@ async fn follows_endpoint(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Ve
     }
 }
 
-async fn is_needed(site: &Site, node: &NodePlan) -> Vec<Finding> {
-    match endpoint_reachability::check_not_needed(site, &node.name).await {
+async fn is_needed(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Finding> {
+    // The check asks the nodes that stay. In a dry run, the site has the recorded plan.
+    let mut staying = site.clone();
+    staying.plan = scope.wanted.clone();
+    staying
+        .plan
+        .nodes
+        .retain(|it| site.node(&it.name).is_some());
+    match endpoint_reachability::check_not_needed(&staying, &node.name).await {
         Err(ReconcileError::Refused(refusals)) => refusals.into_iter().map(finding).collect(),
         // The drain checks again, and reports other errors.
         _ => Vec::new(),

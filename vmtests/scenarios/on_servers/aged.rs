@@ -163,10 +163,12 @@ pub fn a_node_that_pods_depend_on_is_not_removed(servers: &Servers) -> Result {
     servers.run("kubectl delete deployment/app")?;
     servers.deploy(&APP.replace("{containers: [{", &pinned))?;
     remove_the_first(servers)?;
-    servers.refuses(
-        "up",
-        FAILED,
-        &["pause on server3 uses only this node's API server"],
-    )?;
+    for line in ["up --dry-run", "up"] {
+        servers.refuses(
+            line,
+            FAILED,
+            &["pause on server3 uses only this node's API server"],
+        )?;
+    }
     servers.has_nodes("server1 server3")
 }
