@@ -83,12 +83,12 @@ pub enum Tuning {
 }
 
 impl Tuning {
-    /// The pod failover of a file that does not name one.
-    pub(crate) fn pod_failover(self) -> PodFailover {
-        match self {
+    /// The pod failover that a file has `named`, or else the one that this tuning implies.
+    pub(crate) fn pod_failover(self, named: Option<PodFailover>) -> PodFailover {
+        named.unwrap_or(match self {
             Self::Fast | Self::Fastest => PodFailover::Fast,
             Self::KubeadmDocs => PodFailover::Stock,
-        }
+        })
     }
 }
 

@@ -251,8 +251,8 @@ const TIMERS: [&str; 4] = [
 
 /// Refuses flags that another key controls, and an encryption configuration that nothing would put on the nodes.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let implied = spec.load_balancer.tuning.pod_failover();
-    let has_fast_pods = spec.pod_failover.unwrap_or(implied) == super::PodFailover::Fast;
+    let has_fast_pods =
+        spec.load_balancer.tuning.pod_failover(spec.pod_failover) == super::PodFailover::Fast;
     let why_not = |flag: &str| {
         let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
         if TIMERS.contains(&flag) && has_fast_pods {

@@ -97,7 +97,7 @@ impl Plan {
     pub fn timers(&self) -> Timers {
         Timers {
             tuning: self.tuning,
-            pod_failover: self.pod_failover.unwrap_or(self.tuning.pod_failover()),
+            pod_failover: self.tuning.pod_failover(self.pod_failover),
         }
     }
 

@@ -13,7 +13,7 @@ const LINE: usize = 300;
 /// The most lines that an error shows of a log without failed preflight checks.
 const LINES: usize = 3;
 
-/// The size from which the file of failures starts anew.
+/// The size from which the file of failures is emptied.
 const MAX_FILE: u64 = 1 << 20;
 
 /// The beginnings of the names of kubeadm's preflight checks, each with its fix.
