@@ -43,6 +43,7 @@ mod report;
 mod run;
 mod scenario;
 mod series;
+mod spans;
 mod subject;
 mod summary;
 mod two_members;

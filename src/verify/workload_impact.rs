@@ -12,7 +12,6 @@ mod losses;
 mod pods;
 mod reduce;
 mod services;
-mod spans;
 mod text;
 mod timeline;
 mod volumes;

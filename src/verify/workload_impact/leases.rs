@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::findings::LeaseImpact;
 use super::line::{Kind, Lease};
-use super::spans::{NEVER, Span, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
 use crate::clock::millis;
+use crate::spans::{NEVER, Span, Spans};
 
 /// Returns the affected Leases, and the number of the user's Leases that were held at some time.
 pub(super) fn all(timeline: &Timeline<'_>) -> (Vec<LeaseImpact>, usize) {

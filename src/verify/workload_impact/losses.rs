@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use regent_infra::fault::{Effect, Fault};
 
-use super::spans::{NEVER, Span};
 use super::timeline::Timeline;
 use crate::clock::Moment;
 use crate::evidence::RunRecord;
 use crate::observation::{Observation, Occurrence};
+use crate::spans::{NEVER, Span};
 
 /// Pod statuses that arrive this soon after a loss were written before it. A kubelet also renews its Lease this often.
 const IN_FLIGHT: Duration = Duration::from_secs(10);

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use super::findings::{ContainerRestarts, PodMove};
 use super::line::{Kind, Phase, Pod};
 use super::losses::{Loss, Losses};
-use super::spans::{NEVER, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
 use crate::clock::{Moment, millis};
+use crate::spans::{NEVER, Spans};
 
 /// The versions of the pods of one name, or of one pod.
 type Versions<'t, 'a> = &'t [Version<'a, Pod>];

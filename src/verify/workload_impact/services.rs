@@ -6,10 +6,10 @@ use super::findings::ServiceImpact;
 use super::line::{Kind, Service, Slice};
 use super::losses::{Loss, Losses};
 use super::pods::Lives;
-use super::spans::{NEVER, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
 use crate::clock::{Moment, millis};
+use crate::spans::{NEVER, Spans};
 
 #[derive(Default)]
 pub(super) struct Services<'a> {

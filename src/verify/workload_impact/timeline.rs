@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::findings::Period;
 use super::line::{Attachment, Kind, Lease, Line, Node, Pod, Service, Slice, State, Volume};
 use super::shown;
-use super::spans::{NEVER, Span, Spans};
 use crate::clock::Moment;
+use crate::spans::{NEVER, Span, Spans};
 
 /// If a watch has been broken for longer than this when the run ends, the final state is unknown.
 const STALE: Duration = Duration::from_secs(10);

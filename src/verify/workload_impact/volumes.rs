@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use super::findings::{StuckCause, StuckVolume};
 use super::line::{Attachment, Phase, Pod, Volume};
 use super::losses::Losses;
-use super::spans::{Span, Spans};
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
 use crate::clock::millis;
+use crate::spans::{Span, Spans};
 
 /// The cause, the claim and the node of a wait.
 type Wait<'a> = (StuckCause, Option<String>, &'a str);

@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::clock::Moment;
 
 /// The time from the first moment up to the second.
-pub(super) type Span = (Moment, Moment);
+pub(crate) type Span = (Moment, Moment);
 
 /// The end of a span that never ends.
-pub(super) const NEVER: Moment = Moment(u64::MAX);
+pub(crate) const NEVER: Moment = Moment(u64::MAX);
 
 /// Sorted spans that neither touch nor are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Spans(Vec<Span>);
+pub(crate) struct Spans(Vec<Span>);
 
 impl FromIterator<Span> for Spans {
     /// Returns the union.
@@ -22,7 +22,7 @@ impl FromIterator<Span> for Spans {
 }
 
 impl Spans {
-    pub(super) fn union(mut spans: Vec<Span>) -> Self {
+    pub(crate) fn union(mut spans: Vec<Span>) -> Self {
         spans.retain(|(from, to)| from < to);
         spans.sort_unstable();
         spans.dedup_by(|next, kept| {
@@ -35,28 +35,28 @@ impl Spans {
         Self(spans)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Span> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Span> + '_ {
         self.0.iter().copied()
     }
 
-    pub(super) fn first(&self) -> Option<Span> {
+    pub(crate) fn first(&self) -> Option<Span> {
         self.0.first().copied()
     }
 
-    pub(super) fn last(&self) -> Option<Span> {
+    pub(crate) fn last(&self) -> Option<Span> {
         self.0.last().copied()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn total(&self) -> Duration {
+    pub(crate) fn total(&self) -> Duration {
         self.iter().map(|(from, to)| to.since(from)).sum()
     }
 
     /// Returns the parts that lie within `span`.
-    pub(super) fn within(&self, (from, to): Span) -> Self {
+    pub(crate) fn within(&self, (from, to): Span) -> Self {
         let first = self.0.partition_point(|span| span.1 <= from);
         let inside = self.0.iter().skip(first).take_while(|span| span.0 < to);
         let clipped = inside.map(|span| (span.0.max(from), span.1.min(to)));
@@ -64,7 +64,7 @@ impl Spans {
     }
 
     /// Returns the parts of `span` that these spans do not cover.
-    pub(super) fn missing_in(&self, span: Span) -> Self {
+    pub(crate) fn missing_in(&self, span: Span) -> Self {
         let (mut missing, mut from) = (Vec::new(), span.0);
         for covered in self.within(span).iter() {
             missing.push((from, covered.0));
@@ -74,7 +74,7 @@ impl Spans {
         Self::union(missing)
     }
 
-    pub(super) fn without(&self, other: &Self) -> Self {
+    pub(crate) fn without(&self, other: &Self) -> Self {
         Self::union(self.iter().flat_map(|it| other.missing_in(it).0).collect())
     }
 }
