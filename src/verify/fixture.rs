@@ -4,6 +4,7 @@
 mod registers;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regent_load::Load;
@@ -15,6 +16,7 @@ use super::evidence::{
     Evidence, FaultRecord, Phases, Proof, RUN_SCHEMA, RunRecord, Subject, Tester,
 };
 use super::history::{Covered, Delivery, Fate, History, How, Interruption, Kept, Stored, Write};
+use super::host::HostSample;
 use super::in_cluster_probes::{Dependency, Question};
 use super::observation::{Observation, Occurrence, Phase, ServerState};
 use super::sample::{Outcome, Probe, Sample};
@@ -46,6 +48,24 @@ static GOOD: LazyLock<Evidence> = LazyLock::new(|| {
 
 pub(super) fn evidence() -> Evidence {
     GOOD.clone()
+}
+
+/// Adds measurements of a host that is stalled in these milliseconds after the fault, and calm otherwise.
+pub(super) fn stall_host(evidence: &mut Evidence, stalls: &[Range<u64>]) {
+    let sample = |turn: u64| {
+        let start = Moment(turn * 250 * MS);
+        let after = start.0.checked_sub(FAULT.0).map(|it| it / MS);
+        let is_stalled = after.is_some_and(|it| stalls.iter().any(|stall| stall.contains(&it)));
+        HostSample {
+            start,
+            end: Moment(start.0 + 250 * MS),
+            busy: if is_stalled { 1.0 } else { 0.5 },
+            stolen: 0.0,
+            pressure: Some(if is_stalled { 0.98 } else { 0.2 }),
+            late: 0.01,
+        }
+    };
+    evidence.optional.host = (0..END.0 / (250 * MS)).map(sample).collect();
 }
 
 /// The requests of the pods on nodes that are not hit, ten per second. A third of those to the API go to the dead

@@ -20,6 +20,7 @@ mod etcd;
 mod evidence;
 #[cfg(test)]
 mod fixture;
+mod host;
 mod in_cluster_probes;
 mod inject;
 mod judge;

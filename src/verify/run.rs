@@ -19,7 +19,6 @@ use camino::Utf8Path;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use self::baseline::NoBaseline;
 pub use self::pace::lasting_rate_hz;
 use regent_infra::site::Site;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
@@ -39,6 +38,7 @@ use super::evidence::{
     Tester,
 };
 use super::history::{Kept, Stored};
+use super::host::{self, Monitor};
 use super::in_cluster_probes::{ClientsError, Question};
 use super::judge::judge;
 use super::observation::{Occurrence, Phase};
@@ -231,16 +231,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Runs every step up to the final read. `lowered_hz` is the request rate of a retry after the host was overloaded.
-    /// Returns the recording and the final data.
-    async fn perform(
-        &mut self,
-        lowered_hz: Option<u32>,
-    ) -> Result<(Recording, FinalData), VerifyError> {
+    /// Runs every step up to the final read. Returns the recording and the final data.
+    async fn perform(&mut self) -> Result<(Recording, FinalData), VerifyError> {
         let began = self.step("check");
         self.record.sick = precondition::failing(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
-        self.fit(lowered_hz).await;
+        self.choose_rate().await;
         let staged = self.stage().await;
         if let Err(error) = &staged {
             self.record_stage_failure(error);
@@ -262,24 +258,19 @@ impl<'a> Run<'a> {
         }
         let probes = self.load(from).await?;
         self.phase(Phase::Baseline);
-        let (began, before) = (Instant::now(), pace::cpu_times());
-        let served = self.baseline(&probes).await;
+        let (began, monitor) = (Instant::now(), self.monitor_host());
+        let unhealthy = self.baseline(&probes).await;
         self.done("baseline", began);
 
-        match served {
+        match unhealthy {
             // Interrupted before the fault: inject nothing.
             _ if self.site.interrupt.is_cancelled() => {}
-            Err(NoBaseline::Unhealthy(bad)) => self.record.sick.push(bad),
-            Err(NoBaseline::Overloaded(rate_hz)) => {
-                drop((probes, watches, observers));
-                self.restart_load().await;
-                return Box::pin(self.perform(Some(rate_hz))).await;
-            }
-            Ok(()) if self.has_failed_check() => {}
-            Ok(()) => self.inject(&probes).await,
+            Some(bad) => self.record.sick.push(bad),
+            None if self.has_failed_check() => {}
+            None => self.inject(&probes).await,
         }
 
-        self.conclude(probes, observers, watches, before).await
+        self.conclude(probes, observers, watches, monitor).await
     }
 
     /// Records why the run cannot start. A cluster that rejects the verifier's objects is not unhealthy.
@@ -301,13 +292,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Stops the load and reads the cluster's data. `before` holds the CPU times at the start of the load.
+    /// Stops the load and reads the cluster's data.
     async fn conclude(
         &mut self,
         probes: Probes,
         observers: Observers,
         watches: Watches,
-        before: Option<pace::CpuTimes>,
+        monitor: Option<Monitor>,
     ) -> Result<(Recording, FinalData), VerifyError> {
         self.wind_down_checks().await;
         if self.site.interrupt.is_cancelled() {
@@ -321,12 +312,6 @@ impl<'a> Run<'a> {
         self.check_clock();
         self.record.phases.load = recording.began;
         self.record.phases.end = recording.ended;
-        let taken = before.zip(pace::cpu_times());
-        self.record.tester = Tester {
-            cpu_share: recording.cpu_share,
-            stolen_share: taken.map_or(0.0, |(before, after)| before.stolen_until(after)),
-            busy_share: taken.map(|(before, after)| before.busy_until(after)),
-        };
         let checks = self.finish_checks().await;
         let stored = self.final_read().await;
         let kept = self.kept().await;
@@ -337,8 +322,15 @@ impl<'a> Run<'a> {
         }
         let workloads = self.workloads(watches).await;
         drop(observers);
+        let host = monitor.map(Monitor::stop).unwrap_or_default();
+        self.record.tester = Tester {
+            cpu_share: recording.cpu_share,
+            stolen_share: host::mean(&host, |it| it.stolen).unwrap_or(0.0),
+            busy_share: host::mean(&host, |it| it.busy),
+        };
         let optional = OptionalFiles {
             checks,
+            host,
             client_go: self.client_go_records(&recording.history.writes).await,
             workloads,
             ..OptionalFiles::default()
@@ -354,22 +346,6 @@ impl<'a> Run<'a> {
                 optional,
             },
         ))
-    }
-
-    /// Discards the load so far, before any fault, so that the run can start again.
-    async fn restart_load(&mut self) {
-        self.running_checks = None;
-        // If this fails, the next `stage` removes the namespace.
-        let _ = self.api.remove_namespace(&self.namespace).await;
-        // The next health check reports anything that still fails.
-        precondition::await_preconditions(self.site, RECOVERY_TIMEOUT).await;
-        let clock = Clock::start();
-        self.recorder = Recorder::new(clock, self.site.events.clone());
-        self.namespace = namespace(&clock);
-        self.record = RunRecord {
-            budgets_ms: self.record.budgets_ms.clone(),
-            ..blank_record(self.site, self.scenario, clock, self.record.name.as_ref())
-        };
     }
 
     /// Sleeps until the time is over or the run is interrupted.

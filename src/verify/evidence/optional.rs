@@ -39,6 +39,8 @@ optional_files! {
     client_go: crate::client_go::Record = "client-go.jsonl",
     /// The extra samples around the fault.
     dense: regent_load::Sample = "dense.jsonl",
+    /// The state of this host's CPUs.
+    host: crate::host::HostSample = "host.jsonl",
     /// The states of the user's objects.
     workloads: crate::workload_impact::Line = "workloads.jsonl",
 }

@@ -44,7 +44,8 @@ pub(super) enum Colour {
     Plain(usize),
 }
 
-/// Returns the lanes: the user's checks and workloads, probes, load balancer, etcd, leases, nodes, domains and pods.
+/// Returns the lanes: the user's checks and workloads, probes, load balancer, etcd, leases, nodes, domains, pods and
+/// the host.
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let mut lanes = Vec::from_iter(super::checks::lanes(evidence));
     lanes.extend(super::workloads::lanes(evidence));
@@ -63,6 +64,7 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     lanes.extend(super::client_go::lanes(evidence));
     lanes.extend(states.into_iter().flatten());
     lanes.extend(pods(evidence));
+    lanes.extend(super::host::lane(&evidence.optional.host));
     lanes
 }
 

@@ -4,6 +4,7 @@ mod calls;
 mod checks;
 mod client_go;
 mod compare;
+mod host;
 mod impact;
 mod junit;
 mod lanes;

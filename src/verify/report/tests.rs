@@ -9,7 +9,7 @@ use super::page::{page, write};
 use super::svg::draw;
 use crate::clock::Moment;
 use crate::evidence::{Evidence, FaultRecord, pretty};
-use crate::fixture::{FAULT, HEAL, evidence};
+use crate::fixture::{FAULT, HEAL, evidence, stall_host};
 use crate::history::{Answer, Ask};
 use crate::in_cluster_probes::Dependency;
 use crate::judge::judge;
@@ -286,6 +286,22 @@ fn slowed_time_is_stated() {
     let said = "time slowed 20 times";
     assert!(headline(&verdict).contains(said));
     assert!(page(&evidence(), &verdict).unwrap().contains(said));
+}
+
+#[test]
+fn the_timeline_shows_when_the_host_was_stalled() {
+    let mut run = evidence();
+    assert!(!page(&run, &judge(&run)).unwrap().contains("steal"));
+    stall_host(&mut run, &[5000..9000, 20_000..21_000]);
+    let page = page(&run, &judge(&run)).unwrap();
+    for title in ["100 % busy, pressure 98 %", "50 % busy, pressure 20 %"] {
+        assert!(
+            page.contains(&format!(
+                "<title>{title}, steal 0 %, timer 1 % late</title>"
+            )),
+            "{title}"
+        );
+    }
 }
 
 #[test]

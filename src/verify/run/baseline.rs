@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use regent_load::Probes;
 use regent_model::node_time;
 
-use super::{Run, pace};
+use super::Run;
 use crate::clock::Moment;
 use crate::in_cluster_probes::Question;
 use crate::judge::UNHEALTHY_SHARE;
@@ -21,40 +21,24 @@ const TOO_BAD: f64 = 0.1;
 /// The number of good and bad responses of each probe.
 type Served = BTreeMap<String, (u64, u64)>;
 
-/// Why there is no baseline.
-pub(super) enum NoBaseline {
-    /// Describes the probes with too many bad responses.
-    Unhealthy(String),
-    /// The host is overloaded; retry at this rate.
-    Overloaded(u32),
-}
-
 impl Run<'_> {
     /// Runs the load until every probe has been stable for the scenario's baseline duration. The judge checks that
-    /// period again, with every sample.
-    pub(super) async fn baseline(&mut self, probes: &Probes) -> Result<(), NoBaseline> {
+    /// period again, with every sample. Returns a description of the probes that stay too bad for a fault.
+    pub(super) async fn baseline(&mut self, probes: &Probes) -> Option<String> {
         let deadline = Instant::now() + node_time::on_host(STABILIZE_TIMEOUT);
         loop {
             let (from, before) = (self.recorder.clock.now(), outside(probes));
             self.record.phases.baseline = Some(from);
-            let cpu_times = pace::cpu_times();
             self.pause(self.scenario.baseline).await;
             if self.site.interrupt.is_cancelled() {
-                return Ok(());
-            }
-            if let Some(rate_hz) = self.rate_if_overloaded(cpu_times) {
-                return Err(NoBaseline::Overloaded(rate_hz));
+                return None;
             }
             let mut served = since(&before, outside(probes));
             served.extend(inside(&self.asked_so_far().await, from));
             // Half the share leaves room for bad samples between now and the fault.
             match unstable_probes(&served, UNHEALTHY_SHARE / 2.0) {
-                None => return Ok(()),
-                Some(_) if Instant::now() >= deadline => {
-                    return unstable_probes(&served, TOO_BAD)
-                        .map(NoBaseline::Unhealthy)
-                        .map_or(Ok(()), Err);
-                }
+                None => return None,
+                Some(_) if Instant::now() >= deadline => return unstable_probes(&served, TOO_BAD),
                 Some(bad) => {
                     let waits = format!("waiting for a stable baseline: {bad}");
                     self.site.events.warn(waits);

@@ -26,7 +26,6 @@ impl Run<'_> {
             Ok(()) => self.client_go_pods().await_ready(&self.api).await,
             Err(error) => Err(error),
         };
-        self.without_client_go = None;
         let Err(error) = started else { return Ok(()) };
         let mut why = printable(&chain(&error), MAX_REASON);
         if matches!(&error, ClientGoError::Api(error) if error.is_policy_denial()) {

@@ -22,7 +22,7 @@ const MAX_CLOCK_JUMP: Duration = Duration::from_millis(250);
 impl Run<'_> {
     /// Performs the whole run, and removes its namespace whatever the outcome.
     pub(super) async fn complete(mut self, out: &Utf8Path) -> Result<Verdict, VerifyError> {
-        let performed = self.perform(None).await;
+        let performed = self.perform().await;
         let (api, namespace) = (self.api.clone(), self.namespace.clone());
         let judged = async { self.finish(performed?, out).await }.await;
         // Leftover pods would load the next run. If the API is down, that run removes them.

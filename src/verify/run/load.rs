@@ -1,21 +1,23 @@
 //! Sets up a run's probes, probe pods and observers.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use regent_infra::provider::ProviderError;
+use regent_infra::site::Site;
 use regent_load::{Order, Probes, ProbesError, Server};
-use regent_model::config::Endpoint;
+use regent_model::config::{Connect, Endpoint};
 use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 use regent_reconcile as reconcile;
 
-use super::pace::{self, ExtraWork};
-use super::{Run, StageError};
+use super::{Run, StageError, pace};
 use crate::api::ANCHOR;
 use crate::evidence::Workload;
+use crate::host::Monitor;
 use crate::in_cluster_probes::{Clients, GIVEN_UP, Question, all_logged, every};
 use crate::observation::{Occurrence, ServerState};
 use crate::observe::Watched;
@@ -30,46 +32,38 @@ const SLACK: Duration = Duration::from_secs(360);
 const OWNER: &str = "verify";
 
 impl Run<'_> {
-    /// Sets the request rate: the scenario's, else `lowered_hz`, else the highest that this host can sustain.
-    pub(super) async fn fit(&mut self, lowered_hz: Option<u32>) {
-        if let Some(rate_hz) = self.scenario.rate_hz.or(lowered_hz) {
+    /// Sets the request rate: the scenario's, or else the highest that this host can sustain.
+    pub(super) async fn choose_rate(&mut self) {
+        if let Some(rate_hz) = self.scenario.rate_hz {
             self.record.load.rate_hz = rate_hz;
             return;
         }
-        let (load, busy) = pace::fitting(self.extra_work()).await;
-        if load != self.record.load {
-            self.site.events.warn(format!(
-                "this host's CPUs are {:.0} % busy before the load: each probe sends {} requests per second instead of {}",
+        let has_command = self.operation.or(self.during).is_some();
+        let may_grow = has_command && self.site.plan.control_plane().count() == 1;
+        let (rate_hz, busy) = pace::measure(may_grow).await;
+        if rate_hz != self.record.load.rate_hz {
+            self.site.events.note(format!(
+                "this host's CPUs are {:.0} % busy before the load: each probe sends {rate_hz} requests per second instead of {}",
                 busy * 100.0,
-                load.rate_hz,
                 self.record.load.rate_hz,
             ));
-            self.record.load = load;
+            self.record.load.rate_hz = rate_hz;
         }
     }
 
-    fn extra_work(&self) -> ExtraWork {
-        match self.operation.or(self.during) {
-            None => ExtraWork::Nothing,
-            Some(_) if self.site.plan.control_plane().count() == 1 => ExtraWork::Growth,
-            Some(_) => ExtraWork::Command,
-        }
-    }
-
-    /// Returns a lower rate if the load has overloaded this host since `before`. A rate set by the scenario is never
-    /// lowered.
-    pub(super) fn rate_if_overloaded(&self, before: Option<pace::CpuTimes>) -> Option<u32> {
-        let (busy, rate_hz) = (
-            before?.busy_until(pace::cpu_times()?),
-            self.record.load.rate_hz,
-        );
-        let lower = pace::lower(rate_hz, busy, self.extra_work())
-            .filter(|_| self.scenario.rate_hz.is_none())?;
-        self.site.events.warn(format!(
-            "this host's CPUs are {:.0} % busy under the load: restarting it with {lower} requests per second instead of {rate_hz}",
-            busy * 100.0,
-        ));
-        Some(lower)
+    /// Starts measuring this host. Without that, the run is judged as one of an earlier release.
+    pub(super) fn monitor_host(&self) -> Option<Monitor> {
+        let Site { plan, lab, .. } = self.site;
+        let is_local =
+            matches!(plan.connect, Connect::Private | Connect::Uri(_)) && !lab.is_remote();
+        // Nodes with slowed time keep the CPUs busy all the time, and are meant to bear that.
+        let monitor = Monitor::start(self.recorder.clock, is_local && !plan.is_slowed());
+        let warn = |error: &io::Error| {
+            self.site
+                .events
+                .warn(format!("cannot measure this host: {error}"));
+        };
+        monitor.inspect_err(warn).ok()
     }
 
     /// Creates the load's objects. Returns the resource version at which its watches start.

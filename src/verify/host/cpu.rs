@@ -1,0 +1,86 @@
+//! Reads the kernel's counters of CPU time and CPU pressure.
+
+use std::time::Duration;
+
+/// The summed times of all CPUs since boot, in ticks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CpuTimes {
+    all: u64,
+    idle: u64,
+    /// Time that the hypervisor withheld from this VM while it had work.
+    stolen: u64,
+}
+
+pub(crate) fn cpu_times() -> Option<CpuTimes> {
+    parse(&std::fs::read_to_string("/proc/stat").ok()?)
+}
+
+/// Reads the text of `/proc/stat` (proc_stat(5)): user, nice, system, idle, iowait, irq, softirq, steal.
+fn parse(text: &str) -> Option<CpuTimes> {
+    let words = text.lines().next()?.strip_prefix("cpu ")?;
+    let times: Vec<u64> = words
+        .split_whitespace()
+        .take(8)
+        .map_while(|word| word.parse().ok())
+        .collect();
+    Some(CpuTimes {
+        all: times.iter().sum(),
+        idle: times.get(3)? + times.get(4)?,
+        // Kernels before 2.6.11 have none.
+        stolen: times.get(7).copied().unwrap_or(0),
+    })
+}
+
+impl CpuTimes {
+    /// The share of CPU time that was not idle.
+    pub(crate) fn busy_until(self, after: Self) -> f64 {
+        1.0 - self.share(after, |times| times.idle)
+    }
+
+    /// The share of CPU time that the hypervisor withheld.
+    pub(crate) fn stolen_until(self, after: Self) -> f64 {
+        self.share(after, |times| times.stolen)
+    }
+
+    fn share(self, after: Self, of: impl Fn(&Self) -> u64) -> f64 {
+        let all = after.all.saturating_sub(self.all).max(1);
+        let part = of(&after).saturating_sub(of(&self)).min(all);
+        part as f64 / all as f64
+    }
+}
+
+/// Returns how long tasks have waited for a CPU since boot. None if the kernel does not count that.
+pub(super) fn waiting_time() -> Option<Duration> {
+    parse_pressure(&std::fs::read_to_string("/proc/pressure/cpu").ok()?)
+}
+
+/// Reads the microseconds in the line `some` (`Documentation/accounting/psi.rst`).
+fn parse_pressure(text: &str) -> Option<Duration> {
+    let line = text.lines().find(|line| line.starts_with("some "))?;
+    let total = line
+        .split(' ')
+        .find_map(|word| word.strip_prefix("total="))?;
+    total.parse().ok().map(Duration::from_micros)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pressure_counts_the_time_in_which_any_task_waited() {
+        let text = "some avg10=3.84 avg60=4.48 avg300=6.64 total=8832\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=7\n";
+        assert_eq!(parse_pressure(text), Some(Duration::from_micros(8832)));
+        assert_eq!(parse_pressure("some total=\n"), None);
+    }
+
+    #[test]
+    fn stolen_time_is_not_idle_time() {
+        let at = |idle, steal| parse(&format!("cpu  10 0 10 {idle} 5 0 0 {steal} 0 0\ncpu0 1\n"));
+        let (before, after) = (at(100, 0).unwrap(), at(160, 40).unwrap());
+        assert_eq!(before.busy_until(after), 0.4);
+        assert_eq!(before.stolen_until(after), 0.4);
+        assert_eq!(before.busy_until(before), 1.0);
+        assert_eq!(parse("intr 1"), None);
+    }
+}

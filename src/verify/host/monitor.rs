@@ -1,0 +1,115 @@
+//! Samples the host's CPUs on a thread of ordinary priority, which is also the reference timer.
+
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::HostSample;
+use super::cpu::{CpuTimes, cpu_times, waiting_time};
+use crate::clock::Clock;
+
+/// The length of a sample: an eighth of the strictest default budget.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// On a kernel that does not count pressure, CPUs that are this busy are taken to have tasks waiting.
+const SATURATED: f64 = 0.98;
+
+/// Samples until it is stopped or dropped.
+pub(crate) struct Monitor {
+    running: mpsc::Sender<()>,
+    thread: JoinHandle<Vec<HostSample>>,
+}
+
+impl Monitor {
+    /// `paces_nodes` says whether the nodes slow down when this host's CPUs are overloaded.
+    pub(crate) fn start(clock: Clock, paces_nodes: bool) -> io::Result<Self> {
+        let (running, stopped) = mpsc::channel();
+        let sample = move || {
+            let (mut before, mut samples) = (Reading::now(), Vec::new());
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let after = Reading::now();
+                let mut sample = before.until(after, &clock);
+                sample.pressure = sample.pressure.filter(|_| paces_nodes);
+                samples.push(sample);
+                before = after;
+            }
+            samples
+        };
+        let thread = thread::Builder::new()
+            .name("host".to_owned())
+            .spawn(sample)?;
+        Ok(Self { running, thread })
+    }
+
+    pub(crate) fn stop(self) -> Vec<HostSample> {
+        drop(self.running);
+        self.thread.join().unwrap_or_default()
+    }
+}
+
+/// The kernel's counters at one moment.
+#[derive(Clone, Copy)]
+struct Reading {
+    at: Instant,
+    cpu: Option<CpuTimes>,
+    waiting: Option<Duration>,
+}
+
+impl Reading {
+    fn now() -> Self {
+        Self {
+            at: Instant::now(),
+            cpu: cpu_times(),
+            waiting: waiting_time(),
+        }
+    }
+
+    fn until(self, after: Self, clock: &Clock) -> HostSample {
+        let length = after.at.duration_since(self.at).max(INTERVAL);
+        let share = |part: Duration| part.div_duration_f64(length).min(1.0);
+        let cpu = self.cpu.zip(after.cpu);
+        let busy = cpu.map_or(0.0, |(before, after)| before.busy_until(after));
+        let stolen = cpu.map_or(0.0, |(before, after)| before.stolen_until(after));
+        let pressure = match self.waiting.zip(after.waiting) {
+            Some((before, after)) => share(after.saturating_sub(before)),
+            None => f64::from(busy >= SATURATED),
+        };
+        let rounded = |share: f64| (share * 100.0).round() / 100.0;
+        HostSample {
+            start: clock.at(self.at),
+            end: clock.at(after.at),
+            busy: rounded(busy),
+            stolen: rounded(stolen),
+            pressure: Some(rounded(pressure)),
+            late: rounded(share(length.saturating_sub(INTERVAL))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_tasks_and_a_late_timer_each_show_a_stall() {
+        let (clock, start) = (Clock::start(), Instant::now());
+        let reading = |at_ms, waiting_ms| Reading {
+            at: start + Duration::from_millis(at_ms),
+            cpu: None,
+            waiting: Some(Duration::from_millis(waiting_ms)),
+        };
+        let is_stalled = |after| reading(0, 1000).until(after, &clock).is_stalled();
+        assert!(!is_stalled(reading(252, 1050)));
+        assert!(is_stalled(reading(252, 1245)));
+        assert!(is_stalled(reading(900, 1000)));
+    }
+
+    #[test]
+    fn the_pressure_of_a_host_without_nodes_is_left_out() {
+        let monitors = [true, false].map(|it| Monitor::start(Clock::start(), it).unwrap());
+        thread::sleep(INTERVAL * 8);
+        let pressures = monitors.map(|it| it.stop()[0].pressure.is_some());
+        assert_eq!(pressures, [true, false]);
+    }
+}
