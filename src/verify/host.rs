@@ -14,8 +14,11 @@ pub(crate) use monitor::Monitor;
 /// The CPU pressure from which the host counts as stalled.
 const STALLING_PRESSURE: f64 = 0.75;
 
-/// The share of an interval that the host may lose to its hypervisor, or by which the reference timer may be late.
-const STALLING_LOSS: f64 = 0.2;
+/// The stolen share that stalls it. A shared host that is half idle often shows 20 %, and its cluster does not suffer.
+const STALLING_STEAL: f64 = 0.4;
+
+/// The share of an interval by which the reference timer is late on a stalled host: about 60 ms.
+const STALLING_LATENESS: f64 = 0.2;
 
 /// One interval's measurements: a line of `host.jsonl`.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -39,7 +42,8 @@ pub(crate) struct HostSample {
 impl HostSample {
     pub(crate) fn is_stalled(&self) -> bool {
         self.pressure.is_some_and(|it| it >= STALLING_PRESSURE)
-            || self.stolen.max(self.late) >= STALLING_LOSS
+            || self.stolen >= STALLING_STEAL
+            || self.late >= STALLING_LATENESS
     }
 }
 

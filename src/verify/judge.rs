@@ -36,10 +36,6 @@ pub(super) fn is_unhealthy(bad: usize, of: usize) -> bool {
 /// The share of scheduled requests that must start. Below it, the load was too low to prove anything.
 const LOAD_SHARE: f64 = 0.9;
 
-/// The share of stolen CPU time above which a failure is void. It is 6 s in a one-minute run, more than any budget
-/// allows.
-const MAX_STOLEN_SHARE: f64 = 0.1;
-
 /// Judges a run by its evidence alone.
 pub fn judge(evidence: &Evidence) -> Verdict {
     let run = &evidence.run;
@@ -96,16 +92,12 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         (Ruling::Fail, [broken, void, missed].concat())
     } else if !void.is_empty() {
         (Ruling::Void, void)
-    } else if !missed.is_empty() && run.tester.stolen_share > MAX_STOLEN_SHARE {
-        let stolen_share = run.tester.stolen_share;
-        (
-            Ruling::Void,
-            [vec![Reason::BusyHost { stolen_share }], missed].concat(),
-        )
-    } else if !missed.is_empty() {
-        (Ruling::Fail, missed)
-    } else {
+    } else if missed.is_empty() {
         (Ruling::Pass, Vec::new())
+    } else if let Some(stalled) = stalled_host::explanation(evidence, &missed) {
+        (Ruling::Void, [vec![stalled], missed].concat())
+    } else {
+        (Ruling::Fail, missed)
     };
     let mut fault = run.fault.clone();
     if let Some(unseen) = inside::unseen(evidence) {
@@ -341,6 +333,7 @@ fn missed_budgets(
 
 mod inside;
 mod reason;
+mod stalled_host;
 mod surroundings;
 mod view;
 mod void;

@@ -8,6 +8,7 @@ use super::checks;
 use super::client_go;
 use super::clock::millis;
 use super::in_cluster_probes::every;
+use super::judge::ReasonKind;
 use super::ledger::{Ledger, WatchReport};
 use super::operation::{OperationRecord, in_brief};
 use super::probe::Probed;
@@ -76,17 +77,21 @@ pub fn headline(verdict: &Verdict) -> String {
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
 const SATURATED: f64 = 0.9;
 
-const SATURATED_NOTE: &str = "  note: this host's CPUs were saturated, which lengthens all times but cannot explain lost data\n";
+const SATURATED_NOTE: &str = "  note: this host's CPUs were saturated, which lengthens all times\n";
 
 /// Whether the run was void before any load was sent, so that there are no measurements to show.
 pub(super) fn never_started(verdict: &Verdict) -> bool {
     verdict.verdict == Ruling::Void && verdict.probes.values().all(|probe| probe.samples == 0)
 }
 
-/// Whether an overloaded host may be why the run did not pass.
+/// Whether an overloaded host may be why the run is void, and no reason says so.
 fn may_be_overloaded(verdict: &Verdict) -> bool {
-    let busy = verdict.tester.busy_share;
-    verdict.verdict != Ruling::Pass && busy.is_some_and(|busy| busy > SATURATED)
+    let is_saturated = verdict
+        .tester
+        .busy_share
+        .is_some_and(|busy| busy > SATURATED);
+    let is_named = verdict.kinds().any(|kind| kind == ReasonKind::BusyHost);
+    verdict.verdict == Ruling::Void && is_saturated && !is_named
 }
 
 /// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.

@@ -3,6 +3,7 @@
 mod void;
 
 use std::fmt;
+use std::time::Duration;
 
 use regent_model::name::NodeName;
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ pub enum ReasonKind {
     PodRequests,
     /// A node that the fault did not hit became NotReady.
     BystanderNotReady,
-    /// The hypervisor withheld so much CPU time that the other reasons may be its effect.
+    /// The host was stalled, by other work or by its hypervisor, and the other reasons may be its effect.
     BusyHost,
     /// One of the user's checks exceeded a limit, failed before the fault, or could not run.
     Check,
@@ -84,6 +85,11 @@ pub(crate) enum Reason {
     BusyHost {
         stolen_share: f64,
     },
+    /// The host was `stalled` for this part `of` the time from the fault on.
+    StalledHost {
+        stalled: Duration,
+        of: Duration,
+    },
     Void(Void),
     /// A ledger check lost acknowledged records.
     LostRecords(String),
@@ -138,7 +144,7 @@ impl Reason {
             Self::OverBudget { .. } | Self::WorkloadBudget(_) => ReasonKind::Budget,
             Self::PodRequestsFailed { .. } => ReasonKind::PodRequests,
             Self::BystanderNotReady { .. } => ReasonKind::BystanderNotReady,
-            Self::BusyHost { .. } => ReasonKind::BusyHost,
+            Self::BusyHost { .. } | Self::StalledHost { .. } => ReasonKind::BusyHost,
             Self::PodsNotRecovered(_)
             | Self::NotRecovered(_)
             | Self::RecoveryNotChecked
@@ -200,6 +206,12 @@ impl fmt::Display for Reason {
                 f,
                 "the hypervisor withheld {:.0} % of this host's CPU time (steal), which may be why the run did not pass",
                 stolen_share * 100.0,
+            ),
+            Self::StalledHost { stalled, of } => write!(
+                f,
+                "this host's CPUs were overloaded for {:.1} of {:.0} s, just when the run missed its budgets",
+                stalled.as_secs_f64(),
+                of.as_secs_f64(),
             ),
             Self::Void(void) => void.fmt(f),
             Self::Recorded(text)

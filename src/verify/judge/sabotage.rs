@@ -18,6 +18,7 @@ mod during;
 mod half_open;
 mod operation;
 mod pods;
+mod stalled_host;
 mod workloads;
 
 const S: u64 = 1_000_000;

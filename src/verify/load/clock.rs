@@ -24,6 +24,12 @@ impl Moment {
         Self(self.0.saturating_add(micros(span)))
     }
 
+    /// Returns the point `span` earlier, or the epoch.
+    #[doc(hidden)]
+    pub fn before(self, span: Duration) -> Self {
+        Self(self.0.saturating_sub(micros(span)))
+    }
+
     /// Returns the signed distance from `origin` in milliseconds, to 0.1 ms.
     pub fn millis_from(self, origin: Self) -> f64 {
         let ahead = millis(self.since(origin));

@@ -305,10 +305,11 @@ fn the_timeline_shows_when_the_host_was_stalled() {
 }
 
 #[test]
-fn a_saturated_host_is_noted_with_the_reasons() {
+fn a_saturated_host_is_noted_with_the_reasons_of_a_void_run() {
     for (mut run, busy, told) in [
-        (failed(), 0.99, true),
-        (failed(), 0.6, false),
+        (void(), 0.99, true),
+        (void(), 0.6, false),
+        (failed(), 0.99, false),
         (evidence(), 0.99, false),
     ] {
         run.run.tester.busy_share = Some(busy);
