@@ -18,7 +18,7 @@ use super::subject::{CLIENTS, is_emulated};
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict, resolution_ms};
 use super::workload_impact::WorkloadImpact;
 
-/// Returns the verdict in one line:
+/// Returns the verdict in one line, which starts with the first reason if there is one:
 /// `PASS etcd leader m2 lost power: new connections 1.1 s, writes 1.8 s, 0 of 259 acknowledged writes lost`.
 pub fn headline(verdict: &Verdict) -> String {
     let word = word(verdict.verdict);
@@ -65,11 +65,14 @@ pub fn headline(verdict: &Verdict) -> String {
     let workloads = verdict.workloads.as_ref();
     let service = workloads.and_then(WorkloadImpact::worst_outage);
     let checks = checks::text::overview(verdict).map(|checks| format!("checks: {checks}"));
-    let mut parts = [Some(format!("{outages}, {data}")), checks, service];
-    // A failed check comes before an API that may have had no outage at all.
-    if verdict.checks.iter().any(|check| !check.held) {
-        parts.rotate_left(1);
-    }
+    let reason = verdict
+        .reasons
+        .first()
+        .map(|first| match verdict.reasons.len() {
+            1 => first.clone(),
+            all => format!("{first} (first of {all} reasons)"),
+        });
+    let parts = [reason, Some(format!("{outages}, {data}")), checks, service];
     let parts = Vec::from_iter(parts.into_iter().flatten()).join("; ");
     format!("{word} {words}: {parts}{emulated}")
 }

@@ -334,7 +334,7 @@ fn checks_appear_in_every_output_as_text() {
     }
     let text = brief(&verdict);
     assert!(
-        text.contains("lost power: checks: <b>&|\\u{1b}[2J outage 3.01 s"),
+        text.contains("lost power: check `<b>&|\\u{1b}[2J`: outage of 3.01 s"),
         "{text}"
     );
 
