@@ -13,6 +13,6 @@ if grep -q '^caches:' cluster.yaml; then regent store pull; fi
 trap 'regent down' EXIT
 regent up
 status=0
-regent verify --matrix matrix.yaml || status=$?
+regent verify --matrix matrix.yaml --retry-void 2 || status=$?
 cat evidence/*-matrix/matrix.md >>"${GITHUB_STEP_SUMMARY:-summary.md}"
 exit "$status"

@@ -27,8 +27,8 @@ use crate::ops::verify::{Options, Run};
 /// observations as they happen, and all measurements.
 ///
 /// The exit code is 0 for `pass`, and 1 for `fail` or `void`. A run fails if it exceeds a budget or breaks an invariant.
-/// It is void if it proves nothing: the fault did not take effect, the load was too low, or the cluster was already
-/// unhealthy.
+/// It is void if it proves nothing: the fault did not take effect, the load was too low, the cluster was already
+/// unhealthy, or this machine was overloaded just when a budget was exceeded.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -55,6 +55,9 @@ pub struct Verify {
     /// Number of runs; stops at the first that does not pass, except with `--save` or `--against`
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
+    /// Repeat each void run up to this many times; a failed run is never repeated
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with_all = ["no_heal", "during", "judge"])]
+    retry_void: u32,
     /// Save the measurements as a baseline for `--against`; void runs are repeated a limited number of times
     #[arg(long, value_name = "FILE", value_parser = output)]
     save: Option<Utf8PathBuf>,
@@ -128,6 +131,7 @@ impl Verify {
             out: self.out,
             confirmed: self.i_know_this_is,
             timeout: self.timeout,
+            void_retries: self.retry_void,
         };
         if let Some(source) = source {
             let request = matrix::Request {

@@ -3,6 +3,8 @@
 mod runner;
 mod twins;
 
+use std::collections::BTreeMap;
+
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
 use regent_infra::lab::Snapshot;
@@ -73,6 +75,8 @@ pub(crate) fn run(
         matrix: &mut matrix,
         commands: &commands,
         directory: &directory,
+        options,
+        retries: BTreeMap::new(),
     };
     runner.save()?;
     let run_all = || {

@@ -33,6 +33,8 @@ pub(crate) struct Options {
     pub(crate) confirmed: Option<ClusterName>,
     /// How long a command under load may take.
     pub(crate) timeout: Limit,
+    /// How often a void run of a fault is repeated.
+    pub(crate) void_retries: u32,
 }
 
 /// A finished run.

@@ -10,9 +10,9 @@ use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
 use regent_model::config::Limit;
 use regent_model::node_time;
-use regent_verify::{self as verify, Operation, Scenario};
+use regent_verify::{self as verify, Operation, Ruling, Scenario};
 
-use super::{Result, Run, VerificationError, target};
+use super::{Options, Result, Run, VerificationError, target};
 use crate::ops::{CommandError, Session};
 
 /// How long a run waits for its preconditions. After the loss of a worker, its pods take half a minute to move.
@@ -65,6 +65,23 @@ pub(in crate::ops) async fn fault(
         directory(out, site, scenario),
     )
     .await
+}
+
+/// Returns whether a run is void and is to be repeated, and then counts and announces that.
+pub(super) fn retries(session: &Session<'_>, options: &Options, run: &Run, used: &mut u32) -> bool {
+    if run.verdict.verdict != Ruling::Void || *used >= options.void_retries {
+        return false;
+    }
+    *used += 1;
+    // A CI system that collects every junit.xml must not count this run as failed. Its report stays.
+    let _ = std::fs::remove_file(run.directory.join("junit.xml"));
+    session.events.warn(format!(
+        "{}; see {}/report.html; retry {used} of {}",
+        verify::headline(&run.verdict),
+        run.directory,
+        options.void_retries
+    ));
+    true
 }
 
 /// The evidence directory of a run that starts now.

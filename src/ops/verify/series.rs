@@ -62,8 +62,13 @@ where
         target::check_located(&site, &request.scenario, false).await?;
         target::check_supported(&site, &request.scenario).await?;
         let mut measured = Measured { verdicts: Vec::new(), calibrations: Vec::new(), slower: 1.0 };
+        let mut retries = 0;
         while verify::goes_on(&measured.verdicts, times, request.measures()) {
             let run = request.run_next(session, &site, options, baseline, &mut measured).await?;
+            if run::retries(session, options, &run, &mut retries) {
+                continue;
+            }
+            retries = 0;
             show(Finding::Run(&run))?;
             measured.verdicts.push(run.verdict);
         }

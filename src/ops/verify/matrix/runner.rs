@@ -1,5 +1,6 @@
 //! Runs the cells of a matrix on one cluster, and repairs or restores the cluster when a cell leaves it unhealthy.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,9 @@ use regent_model::name::SnapshotName;
 use regent_reconcile::{self as reconcile, UpOptions};
 use regent_verify::{self as verify, Matrix, Operation, Ruling, Scenario, Seen};
 
-use crate::ops::verify::{Refusal, Result, VerificationError, reach_planned_nodes, run, target};
+use crate::ops::verify::{
+    Options, Refusal, Result, Run, VerificationError, reach_planned_nodes, run, target,
+};
 use crate::ops::{self, LockMode, Opened, Session};
 
 /// The shorter load before a fault that follows another. The previous run has just shown that the cluster serves again.
@@ -42,6 +45,9 @@ pub(super) struct Runner<'a> {
     /// Each cell's `during` command, if it has one.
     pub(super) commands: &'a [Option<Operation>],
     pub(super) directory: &'a Utf8Path,
+    pub(super) options: &'a Options,
+    /// How often each cell has been repeated, by its index.
+    pub(super) retries: BTreeMap<usize, u32>,
 }
 
 impl Runner<'_> {
@@ -112,13 +118,17 @@ impl Runner<'_> {
             let unobservable = session.checks()?.unobservable(&site.plan, &scenario);
             if let Some(why) = why.or(unobservable) {
                 self.matrix.cells[index].seen = Some(Seen::Missing(why));
-            } else if make_ready(session, &site, previous.as_ref(), restore).await? {
-                previous = Some(
-                    self.run_cell(session, &site, index, scenario, previous)
-                        .await?,
-                );
             } else {
-                return Ok(done);
+                let mut is_due = true;
+                while is_due {
+                    if !make_ready(session, &site, previous.as_ref(), restore).await? {
+                        return Ok(done);
+                    }
+                    let run = self
+                        .run_cell(session, &site, index, scenario.clone(), &mut previous)
+                        .await?;
+                    is_due = self.repeats(session, index, &run);
+                }
             }
             self.save()?;
             events.note(format!("{label}: {}", self.matrix.cells[index].word()));
@@ -132,15 +142,15 @@ impl Runner<'_> {
         Ok(indices.len())
     }
 
-    /// Runs one cell, and records its result.
+    /// Runs one cell, and records its result. The run becomes the `previous` one.
     async fn run_cell(
         &mut self,
         session: &Session<'_>,
         site: &Site,
         index: usize,
         mut scenario: Scenario,
-        previous: Option<PreviousRun>,
-    ) -> Result<PreviousRun> {
+        previous: &mut Option<PreviousRun>,
+    ) -> Result<Run> {
         let (begun, during) = (Instant::now(), self.commands[index].as_ref());
         if let Some(previous) = previous {
             previous.shorten(&mut scenario, during.is_some());
@@ -150,16 +160,27 @@ impl Runner<'_> {
             name = format!("{name}-{}", during.scenario().slug());
         }
         let out = self.directory.join(name);
-        let verdict = run::healing_on_interrupt(session, site, &scenario, during, out)
-            .await?
-            .verdict;
-        let cell = &mut self.matrix.cells[index];
-        cell.note(&verdict, begun.elapsed());
-        Ok(PreviousRun {
+        let run = run::healing_on_interrupt(session, site, &scenario, during, out).await?;
+        let (cell, verdict) = (&mut self.matrix.cells[index], &run.verdict);
+        cell.note(verdict, begun.elapsed());
+        *previous = Some(PreviousRun {
             label: cell.label(),
             rate_hz: (verdict.verdict != Ruling::Void).then_some(verdict.load.rate_hz),
             has_command: during.is_some(),
-        })
+        });
+        Ok(run)
+    }
+
+    /// Whether a cell runs again. Its command does not: it has changed the cluster that it was meant for.
+    fn repeats(&mut self, session: &Session<'_>, index: usize, run: &Run) -> bool {
+        let is_open = self.matrix.cells[index].is_open() && run.verdict.phases.command.is_none();
+        is_open
+            && run::retries(
+                session,
+                self.options,
+                run,
+                self.retries.entry(index).or_default(),
+            )
     }
 
     /// Writes the results so far.
