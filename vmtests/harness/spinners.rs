@@ -17,6 +17,11 @@ impl Spinners {
     /// Starts the threads.
     pub fn start() -> Self {
         let processors = thread::available_parallelism().map_or(1, usize::from);
+        Self::of(processors * SPINNERS)
+    }
+
+    /// Starts this many threads.
+    pub fn of(count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let spin = |_| {
             let stop = Arc::clone(&stop);
@@ -26,7 +31,7 @@ impl Spinners {
                 }
             })
         };
-        let threads = (0..processors * SPINNERS).map(spin).collect();
+        let threads = (0..count).map(spin).collect();
         Self { stop, threads }
     }
 }

@@ -2,10 +2,10 @@
 
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::{
-    access, addons, application, backup, bare_labs, basics, checks, commands, egress, etcd,
-    external_etcd, failover, failpoints, first_half_hour, first_verdict, image_cache, import, keys,
-    lifecycle, load, load_balancers, matrix, migration, mounts, operations, peer, platform, quorum,
-    recovery, released, safety, settings, simulated_host, stop_and_start, tuning, versions,
+    access, addons, application, backup, bare_labs, basics, busy_host, checks, commands, egress,
+    etcd, external_etcd, failover, failpoints, first_half_hour, first_verdict, image_cache, import,
+    keys, lifecycle, load, load_balancers, matrix, migration, mounts, operations, peer, platform,
+    quorum, recovery, released, safety, settings, simulated_host, stop_and_start, tuning, versions,
     virtual_machines, workload_impact,
 };
 
@@ -43,9 +43,10 @@ pub fn with_verdicts() -> Vec<Journey> {
             Release(load_balancers::the_holder_is_replaced).alone(),
             Release(load_balancers::the_second_load_balancer_goes).alone(),
         },
-        journey! { "checks", 1 minutes, Sequential,
+        journey! { "checks", 3 minutes, Sequential,
             Fixture(checks::one_master_and_one_worker_come_up),
             Long(checks::checks_judge_an_application, Checks).alone(),
+            Long(busy_host::only_a_void_run_is_repeated).alone(),
         },
     ]
 }

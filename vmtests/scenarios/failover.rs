@@ -79,7 +79,7 @@ pub fn ten_leaders_are_lost_in_a_row(lab: &Lab) -> Result {
 /// The run's own fault is 1 % packet loss on a worker, which passes on its own and can be proven with few packets. The
 /// sabotage waits for the fault, however long a busy machine takes, because failing clients would delay the fault.
 pub fn a_sabotaged_cluster_fails(lab: &Lab) -> Result {
-    // Namespaces may remain from earlier runs, and from a load that was restarted because it overloaded the cluster.
+    // Namespaces may remain from earlier runs.
     const SABOTAGE: &str = "
         export KUBECONFIG=/etc/kubernetes/admin.conf
         turns=40

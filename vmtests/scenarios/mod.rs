@@ -7,6 +7,7 @@ pub mod backup;
 pub mod bare_labs;
 pub mod baseline;
 pub mod basics;
+pub mod busy_host;
 pub mod checks;
 pub mod commands;
 pub mod egress;

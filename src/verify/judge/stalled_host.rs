@@ -129,7 +129,9 @@ impl Calm {
         stalls.forgive(&mut samples);
         let mut lanes = lanes(&samples, &evidence.history, run.phases.end);
         // The watch has no sample while writes fail or hang, and would have delivered those that are forgiven.
-        let writes = samples.iter().filter(|it| it.probe == Probe::Write && it.latency().is_zero());
+        let writes = samples
+            .iter()
+            .filter(|it| it.probe == Probe::Write && it.latency().is_zero());
         let watch = lanes.entry(Probe::Watch).or_default();
         stalls.forgive(watch);
         watch.extend(writes);

@@ -1,0 +1,23 @@
+//! Verdicts on a host whose CPUs are overloaded.
+
+use crate::harness::prelude::*;
+use crate::harness::regent::last_line;
+use crate::harness::spinners::Spinners;
+use crate::harness::verdicts::has;
+
+/// BUSY-LOOPS. No cluster meets this budget, so only the host decides between `void` and `fail`.
+pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
+    const VERIFY: &str =
+        "--json verify --fault packet-loss --percent 5 --target w1 --hold 2 --retry-void 1";
+    lab.write(&(nodes(1, 1) + "budgets: {hangingRequests: 1ms}\n"))?;
+    lab.run("up")?;
+    for (is_busy, ruling, retries) in [(false, "fail", 0), (true, "void", 1)] {
+        let spinners = is_busy.then(Spinners::start);
+        let output = lab.output(VERIFY)?;
+        drop(spinners);
+        let verdict = last_line(&String::from_utf8_lossy(&output.stdout))?;
+        has(&verdict, &json!({ "verdict": ruling }))?;
+        equal(printed(&output).matches("retry 1 of 1").count(), retries)?;
+    }
+    Ok(())
+}
