@@ -1,5 +1,6 @@
 //! Benchmarks that need the harness. They print figures, measured in turn where there is something to compare with.
 
+pub mod busy_host;
 pub mod creation;
 pub mod failover;
 pub mod size;

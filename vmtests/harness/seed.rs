@@ -1,5 +1,6 @@
-//! The seed from which kill loops take their samples.
+//! The seed from which kill loops take their samples, and benchmarks their random times.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::process::Command;
 use std::sync::LazyLock;
 
@@ -25,6 +26,13 @@ static SEED: LazyLock<String> = LazyLock::new(|| {
 /// `REGENT_SEED`, or else the commit.
 pub fn get() -> &'static str {
     &SEED
+}
+
+/// Returns a number that depends on the seed, and on what it is for.
+pub fn number(purpose: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (get(), purpose).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Returns `count` of the items, in their order.

@@ -117,7 +117,7 @@ pub fn release_checks() -> Vec<Journey> {
 }
 
 pub fn benchmarks() -> Vec<Journey> {
-    use benchmarks::{creation, failover, size};
+    use benchmarks::{busy_host, creation, failover, size};
     vec![
         journey! { "up", 5 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
@@ -139,6 +139,15 @@ pub fn benchmarks() -> Vec<Journey> {
             Fixture(existing::kubeadm_creates_a_cluster_with_a_shop),
             Bench(existing::the_cluster_is_adopted_and_migrated),
             Bench(failover::time_a_migrated_clusters_failover).alone(),
+        },
+        journey! { "first-verdicts", 8 minutes, Sequential,
+            Fixture(basics::no_lab_runs_yet),
+            Bench(busy_host::count_first_verdicts).alone(),
+        },
+        journey! { "busy-host", 15 minutes, Sequential,
+            Fixture(basics::the_default_cluster_comes_up),
+            Bench(busy_host::count_verdicts_beside_busy_loops).alone(),
+            Bench(busy_host::count_verdicts_of_a_planted_outage).alone(),
         },
         journey! { "lost-balancer", 25 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
