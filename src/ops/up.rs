@@ -31,12 +31,11 @@ use super::{
 use crate::ops;
 use crate::ops::cluster_file::ClusterFile;
 
-const INTERRUPTED: &str =
-    "progress is kept; run `regent up` to resume, or `regent down` to remove the cluster";
+const INTERRUPTED: &str = "progress is kept; run `regent up` to resume";
 
 /// With a backup, plain `up` cannot resume until the backup's data is in etcd.
-const INTERRUPTED_WITH_BACKUP: &str = "progress is kept; run the same command to resume, or `regent up` once etcd has a quorum; \
-    `regent down` removes the cluster";
+const INTERRUPTED_WITH_BACKUP: &str =
+    "progress is kept; run the same command to resume, or `regent up` once etcd has a quorum";
 
 /// The options of `regent up`.
 #[derive(Debug)]
