@@ -38,15 +38,13 @@ pub(super) async fn provide(
         failed.partition(|(image, _)| supply.can_copy(image));
     let mut obstacle = "it has no usable copy".to_owned();
     if let Some((_, why)) = on_peer.first() {
-        match transfer(site, node, &copy.peer, &names(&on_peer)).await {
-            Ok(()) => site.events.note(format!(
-                "{name} got these images from {peer}, because it cannot pull them ({why}): {}",
-                abridged(&names(&on_peer), NAMED)
-            )),
-            Err(error) => {
-                obstacle = chain(&error);
-                lacking.extend(on_peer);
-            }
+        site.events.note(format!(
+            "{name} copies these images from {peer}, because it cannot pull them ({why}): {}",
+            abridged(&names(&on_peer), NAMED)
+        ));
+        if let Err(error) = transfer(site, node, &copy.peer, &names(&on_peer)).await {
+            obstacle = chain(&error);
+            lacking.extend(on_peer);
         }
     }
     let Some((_, why)) = lacking.first() else {
