@@ -10,11 +10,12 @@ use crate::scenarios::released;
 /// Each starts from a cluster that plain kubeadm has created.
 pub fn existing_clusters() -> Vec<Journey> {
     vec![
-        journey! { "existing", 25 minutes, Sequential,
+        journey! { "existing", 26 minutes, Sequential,
             Fixture(existing::kubeadm_creates_a_cluster_with_a_shop),
             Ci(existing::an_existing_cluster_is_adopted, Adoption),
             Ci(existing::a_closed_peer_port_stops_the_migration),
             Ci(existing::an_image_without_a_source_stops_the_migration),
+            Long(existing::an_unfinished_migration_is_rolled_back),
             Ci(existing::an_existing_cluster_is_migrated_under_load, Migration, NoRegistry).alone(),
             Ci(existing::the_adopted_node_is_protected),
             Long(existing::the_migrated_cluster_loses_its_etcd_leader).alone(),

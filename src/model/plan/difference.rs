@@ -139,9 +139,10 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     }
     found.role(NodeRole::Worker, nodes, &wanted.nodes);
     // The placement decides whether an API server shares its port with a local load balancer. Adopted nodes never run
-    // one.
+    // one, so a cluster can return to having only them and no endpoint.
     let (place, other) = (balancer_placement(now), balancer_placement(wanted));
-    if now.control_plane().any(|node| node.number > 0) {
+    let has_own_nodes = |plan: &Plan| plan.control_plane().any(|node| node.number > 0);
+    if has_own_nodes(now) && (has_own_nodes(wanted) || wanted.endpoint != Endpoint::None) {
         found.compare("loadBalancer.on", &place, &other, never);
     }
     // A change of the endpoint implies the new load balancer and its address.

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::harness::prelude::*;
 use crate::harness::regent::RECOVERED;
-use crate::harness::servers::{FIRST, FOURTH, SECOND, Servers, THIRD};
+use crate::harness::servers::{ENDPOINT, FIRST, FOURTH, SECOND, Servers, THIRD};
 use crate::harness::verdicts::{entry, no_request_failed};
 
 /// The cluster's first release, the one that regent upgrades it to, and the one that kubeadm upgrades it to.
@@ -109,6 +109,19 @@ pub fn an_image_without_a_source_stops_the_migration(servers: &Servers) -> Resul
     let [foreseen, refusal] = refusals;
     equal(foreseen.and(refusal)?.matches(PAUSE).count(), 1)?;
     servers.on(2, "test ! -e /var/lib/regent-node").map(drop)
+}
+
+/// The endpoint has moved to the new servers, which have not joined yet.
+pub fn an_unfinished_migration_is_rolled_back(servers: &Servers) -> Result {
+    let pods = servers.run(PODS)?;
+    servers.dies_at("up", "endpoint/after")?;
+    servers.run("rollback")?;
+    lacks(
+        servers.run("kubectl -n kube-system get configmap kubeadm-config kube-proxy -o yaml")?,
+        ENDPOINT,
+    )?;
+    servers.on(2, "test ! -e /var/lib/regent-node")?;
+    equal(servers.run(PODS)?, pods)
 }
 
 /// NO-REGISTRY. No request to the API or the application fails, and no pod restarts.

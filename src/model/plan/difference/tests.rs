@@ -230,6 +230,22 @@ fn etcd_topology_cannot_change() {
     }
 }
 
+/// A rollback leaves out the endpoint's own change, and must find no other that is impossible.
+#[test]
+fn a_migration_to_balancing_nodes_can_be_undone() {
+    let begun = planned(|spec| {
+        crate::fixture::adopted(spec);
+        spec.control_plane.endpoint = Endpoint::LoadBalancer;
+        spec.control_plane.count = 3;
+        spec.load_balancer.on = BalancerNodes::ControlPlane;
+        spec.load_balancer.address = Some(Ipv4Addr::new(192, 0, 2, 9));
+    });
+    let mut impossible = difference(&begun, &planned(crate::fixture::adopted));
+    impossible.retain(|change| change.reach == Reach::Never);
+    let keys: Vec<_> = impossible.iter().map(|change| &*change.key).collect();
+    assert_eq!(keys, [ENDPOINT]);
+}
+
 /// A new node may replace an adopted one, but the load balancer that clients use cannot change.
 #[test]
 fn adopted_nodes_can_be_replaced_one_by_one() {
