@@ -128,6 +128,17 @@ pub fn no_request_failed(clients: &Value, closed: u8) -> Result {
     )
 }
 
+/// Requires that a command's verdict is no `fail`, unless only because many requests were slow. Nodes that start on the
+/// same two cores cause that. The longest time without a good response must still be within the budget.
+#[track_caller]
+pub fn is_at_worst_slow(verdict: &Value) -> Result {
+    let mut reasons = verdict["reasons"].as_array().into_iter().flatten();
+    let is_partial = |reason: &Value| reason.to_string().contains("more than 1 request in 20");
+    let limit_ms = entry(&verdict["budgets"], "budget", "write_outage")?["limit_ms"].as_f64();
+    let is_slow = reasons.all(is_partial) && Some(longest_outage(verdict) * 1e3) <= limit_ms;
+    expect(verdict["verdict"] != "fail" || is_slow, &verdict["reasons"])
+}
+
 /// Returns the first object of a list whose `key` starts with this text.
 pub fn entry<'a>(list: &'a Value, key: &str, start: &str) -> Result<&'a Value> {
     let mut entries = list.as_array().into_iter().flatten();

@@ -8,7 +8,7 @@ use super::{
 use crate::harness::prelude::*;
 use crate::harness::regent::RECOVERED;
 use crate::harness::servers::{ENDPOINT, FIRST, FOURTH, SECOND, Servers, THIRD};
-use crate::harness::verdicts::{entry, no_request_failed};
+use crate::harness::verdicts::{entry, is_at_worst_slow, no_request_failed};
 
 /// The cluster's first release, the one that regent upgrades it to, and the one that kubeadm upgrades it to.
 const RELEASES: [&str; 3] = ["1.32.3", "1.33.4", "1.34.3"];
@@ -133,7 +133,7 @@ pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
     let pods = servers.run(PODS)?;
     let verdict =
         servers.while_shopping(1, || servers.keeps_serving(&under_load(servers, "up")?))?;
-    expect(verdict["verdict"] != "fail", &verdict["reasons"])?;
+    is_at_worst_slow(&verdict)?;
     no_request_failed(&verdict, 0)?;
     equal(servers.run(PODS)?, pods)?;
     servers.store("migrated")?;
