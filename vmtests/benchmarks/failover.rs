@@ -6,6 +6,7 @@ use super::creation::runs;
 use super::{Spread, compare};
 use crate::harness::prelude::*;
 use crate::harness::servers::Servers;
+use crate::harness::verdicts::no_request_failed;
 use crate::scenarios::baseline::gate_with_election_timeout;
 use crate::scenarios::load_balancers::{SERVICE_FAILURES, passes_power_cut, passes_scripts};
 use crate::scenarios::on_servers::{self, existing::TUNINGS};
@@ -81,12 +82,16 @@ pub fn time_fastest_beside_fast(lab: &Lab) -> Result {
     )
 }
 
-/// Cuts etcd's leader in a migrated cluster, in turn with kubeadm's timers and with those that `adopt` proposes.
+/// Cuts etcd's leader in a migrated cluster, in turn with kubeadm's timers and with those that `adopt` proposes. The
+/// timers change under load, and that must fail no request.
 pub fn time_a_migrated_clusters_failover(servers: &Servers) -> Result {
     let mut outages: [Vec<f64>; 2] = Default::default();
     for at in [0, 1].repeat(runs()) {
         servers.edit(TUNINGS[1 - at], TUNINGS[at])?;
-        servers.run("up")?;
+        no_request_failed(
+            &servers.keeps_serving(&on_servers::under_load(servers, "up")?)?,
+            0,
+        )?;
         // The hold outlasts the longer outage.
         let verdict = serde_json::from_value(on_servers::survives_for(
             servers,

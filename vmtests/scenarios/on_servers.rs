@@ -98,7 +98,7 @@ fn verify(servers: &Servers) -> Result<String> {
 
 /// The `verify` line that runs `regent LINE` under load. The budget is wide because servers that unpack images share two
 /// cores with the clients: single requests then take over a second, though none fails.
-fn under_load(servers: &Servers, line: &str) -> Result<String> {
+pub fn under_load(servers: &Servers, line: &str) -> Result<String> {
     Ok(format!(
         "{} --budget 10s --during 'exec regent {line}'",
         verify(servers)?
