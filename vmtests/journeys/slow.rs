@@ -140,7 +140,7 @@ pub fn benchmarks() -> Vec<Journey> {
             Bench(existing::the_cluster_is_adopted_and_migrated),
             Bench(failover::time_a_migrated_clusters_failover).alone(),
         },
-        journey! { "first-verdicts", 8 minutes, Sequential,
+        journey! { "first-runs", 8 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Bench(busy_host::count_first_verdicts).alone(),
         },
