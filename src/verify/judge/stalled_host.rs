@@ -39,6 +39,8 @@ pub(super) fn explanation(evidence: &Evidence, missed: &[Reason]) -> Option<Reas
         return None;
     }
     let whole = (fault, last.end);
+    // A node that boots saturates a small host by itself, so the time before the healing must be stalled too.
+    let is_always_stalled = stalls.dominate((fault, run.over())) && stalls.dominate(whole);
     let calm = Calm::of(evidence, &stalls);
     let explains = |reason: &Reason| match reason {
         Reason::OverBudget { check, .. } => match check.budget {
@@ -46,7 +48,7 @@ pub(super) fn explanation(evidence: &Evidence, missed: &[Reason]) -> Option<Reas
             Budget::NodeReady | Budget::NodeServing => {
                 stalls.delay(check, (run.over(), run.phases.end))
             }
-            budget => calm.holds(budget).unwrap_or_else(|| stalls.dominate(whole)),
+            budget => calm.holds(budget).unwrap_or(is_always_stalled),
         },
         Reason::PodRequestsFailed { of, .. } => calm
             .pod_reasons
@@ -60,7 +62,7 @@ pub(super) fn explanation(evidence: &Evidence, missed: &[Reason]) -> Option<Reas
             let at = fault.after(milliseconds(at.0));
             stalls.dominate((at.before(NODE_GRACE), at))
         }
-        _ => stalls.dominate(whole),
+        _ => is_always_stalled,
     };
     missed.iter().all(explains).then(|| Reason::StalledHost {
         stalled: stalls.time_in(whole),

@@ -95,6 +95,13 @@ fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
 }
 
 #[test]
+fn a_booting_node_does_not_excuse_the_rest_of_the_run() {
+    let unhealthy = |evidence: &mut Evidence| evidence.run.after = Some(vec!["DNS".to_owned()]);
+    assert_eq!(judged(unhealthy, &[20_000..55_000]).verdict, Ruling::Fail);
+    assert_eq!(judged(unhealthy, &[10_000..55_000]).verdict, Ruling::Void);
+}
+
+#[test]
 fn one_unexplained_reason_fails_the_run() {
     let both = |evidence: &mut Evidence| {
         slow_read(evidence);
