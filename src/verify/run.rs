@@ -265,7 +265,7 @@ impl<'a> Run<'a> {
         match unhealthy {
             // Interrupted before the fault: inject nothing.
             _ if self.site.interrupt.is_cancelled() => {}
-            Some(bad) => self.record.sick.push(bad),
+            Some(problem) => self.record.sick.push(problem),
             None if self.has_failed_check() => {}
             None => self.inject(&probes).await,
         }

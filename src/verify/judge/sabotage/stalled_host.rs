@@ -1,6 +1,6 @@
 //! A stalled host makes a run void only if it explains everything that the run has missed.
 
-#![allow(
+#![expect(
     clippy::single_range_in_vec_init,
     reason = "a list of stalls often has one"
 )]
