@@ -119,15 +119,9 @@ pub fn longest_outage(verdict: &Value) -> f64 {
 /// had just closed.
 #[track_caller]
 pub fn no_request_failed(clients: &Value, closed: u8) -> Result {
-    only_fail_with(clients, "closed", closed.into())
-}
-
-/// Requires that the clients sent requests and that none failed, except up to `most` with this outcome.
-#[track_caller]
-pub fn only_fail_with(clients: &Value, outcome: &str, most: f64) -> Result {
-    let [sent, failed, excused] = ["/samples", "/failed", &format!("/failures/{outcome}")]
-        .map(|it| of_probes(clients, it).sum::<f64>());
-    let is_flawless = sent > 0.0 && failed <= excused.min(most);
+    let [sent, failed, excused] =
+        ["/samples", "/failed", "/failures/closed"].map(|it| of_probes(clients, it).sum::<f64>());
+    let is_flawless = sent > 0.0 && failed <= excused.min(closed.into());
     expect(
         is_flawless,
         format_args!("no failed request: {}", clients["probes"]),

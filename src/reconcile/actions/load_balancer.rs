@@ -9,6 +9,7 @@ use futures::future::join_all;
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
+use regent_model::node_time;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, Plan};
 
@@ -126,6 +127,26 @@ pub(crate) async fn leave_out(site: &Site, server: &NodeName) {
         Some(drain.deadline(HAPROXY_TIMEOUT).run())
     });
     join_all(drains).await;
+}
+
+/// How long [`hold_requests`] holds them. keepalived takes haproxy for hung after 4 s.
+const HOLD_SECONDS: &str = "0.6";
+
+/// The time in which a busy API server answers the requests that it has.
+const IN_PROGRESS: Duration = Duration::from_millis(200);
+
+/// Returns at the start of a moment in which no request from a load balancer is in progress. A load balancer that is
+/// unreachable, or not regent's, holds nothing.
+pub(crate) async fn hold_requests(site: &Site) {
+    let endpoint = site.plan.network.endpoint.to_string();
+    let holds = site.plan.load_balancers().filter_map(|node| {
+        let arguments = [Balancer::of(node).haproxy, &endpoint, HOLD_SECONDS];
+        let script = script_file!("../scripts/hold-requests.sh").with(arguments);
+        let hold = site.node(&node.name)?.script(script);
+        Some(hold.deadline(HAPROXY_TIMEOUT).run())
+    });
+    join_all(holds).await;
+    node_time::sleep(IN_PROGRESS).await;
 }
 
 /// Stops the load balancer on a leaving node, so that another one takes the endpoint's address. An unreachable node has

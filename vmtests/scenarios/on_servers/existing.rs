@@ -8,7 +8,7 @@ use super::{
 use crate::harness::prelude::*;
 use crate::harness::regent::RECOVERED;
 use crate::harness::servers::{ENDPOINT, FIRST, FOURTH, SECOND, Servers, THIRD};
-use crate::harness::verdicts::{entry, is_at_worst_slow, no_request_failed, only_fail_with};
+use crate::harness::verdicts::{entry, is_at_worst_slow, no_request_failed};
 
 /// The cluster's first release, the one that regent upgrades it to, and the one that kubeadm upgrades it to.
 const RELEASES: [&str; 3] = ["1.32.3", "1.33.4", "1.34.3"];
@@ -177,8 +177,7 @@ pub fn the_migrated_cluster_loses_its_etcd_leader(servers: &Servers) -> Result {
     servers.is_healthy()
 }
 
-/// TUNING-FIXED. All timers change and change back, and no pod restarts. No request to the API fails, except that etcd
-/// answers "leader changed" to a read that is in progress while its leader hands over.
+/// TUNING-FIXED. All timers change and change back. No request to the API fails, and no pod restarts.
 pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
     const COUNT: &str = "cd /etc/kubernetes/manifests
         cat etcd.yaml kube-controller-manager.yaml /var/lib/kubelet/config.yaml |
@@ -191,10 +190,7 @@ pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
     for (file, count) in [(short, "3\n"), (stock, "0\n")] {
         servers.put("cluster.yaml", file)?;
         let verdict = servers.keeps_serving(&under_load(servers, "up")?)?;
-        let events = verdict["events"].as_array().into_iter().flatten();
-        let terms = events.filter_map(|event| event["what"]["term"].as_f64());
-        let handovers = terms.clone().fold(0.0, f64::max) - terms.fold(f64::MAX, f64::min);
-        only_fail_with(&verdict, "http500", handovers)?;
+        no_request_failed(&verdict, 0)?;
         for server in 1..=3 {
             equal(servers.on(server, COUNT)?, count)?;
         }

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures::future::{Either, select};
+use regent_clients::etcd::client_address;
 use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
@@ -19,7 +20,8 @@ use super::{Changes, components, refused};
 use crate::actions::control_plane::ASK;
 use crate::actions::{kubeadm, load_balancer};
 use crate::lookup::{api_server, session};
-use crate::observe::observe_etcd;
+use crate::observe::state::Etcd;
+use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::rotate;
 use crate::{ReconcileError, Refusal, wait};
 
@@ -46,7 +48,9 @@ pub(super) async fn with_new_files(
     let (name, session) = (&node.name, session(site, &node.name)?);
     let mut stopped = changes.pods.clone();
     if stopped.contains(&"etcd") {
-        check_quorum_without(site, node).await?;
+        let etcd = observe_etcd(site, &[]).await;
+        check_quorum_without(&etcd, node)?;
+        hand_over_leadership(site, &etcd, node).await?;
         // Its clients move to another API server instead of waiting for this member.
         stopped.extend((node.role == NodeRole::ControlPlane).then_some("kube-apiserver"));
     }
@@ -104,8 +108,7 @@ pub(super) async fn with_new_files(
     }]))
 }
 
-async fn check_quorum_without(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
-    let etcd = observe_etcd(site, &[]).await;
+fn check_quorum_without(etcd: &Etcd, node: &NodePlan) -> Result<(), ReconcileError> {
     let member = etcd.member(node);
     member
         .map_or(Ok(()), |it| etcd.can_miss(it))
@@ -113,6 +116,30 @@ async fn check_quorum_without(site: &Site, node: &NodePlan) -> Result<(), Reconc
             let problem = format!("the new settings restart its etcd member, but {why}");
             refused(node, problem, "bring the other members back")
         })
+}
+
+/// Makes another member etcd's leader, if the node's is. etcd would do that by itself when it stops, but it fails the reads
+/// that are in progress at that moment, and may drop writes.
+async fn hand_over_leadership(
+    site: &Site,
+    etcd: &Etcd,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    let leads = etcd.member(node).is_some_and(|it| etcd.leads(it));
+    // Nodes change in the plan's order, so the first is the least likely to hand over again.
+    let mut others = site.plan.etcd_nodes().filter(|it| it.name != node.name);
+    let successor = others.find(|it| etcd.takes_changes(&it.name));
+    if leads && let Some(successor) = successor.and_then(|it| etcd.member(it)) {
+        let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
+        load_balancer::hold_requests(site).await;
+        if let Err(error) = client
+            .move_leader(client_address(node.address), successor.id)
+            .await
+        {
+            tracing::debug!("{} hands over when it stops: {}", node.name, chain(&error));
+        }
+    }
+    Ok(())
 }
 
 /// Why a node is not healthy.
