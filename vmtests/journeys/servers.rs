@@ -19,6 +19,7 @@ pub fn existing_clusters() -> Vec<Journey> {
             Ci(existing::an_existing_cluster_is_migrated_under_load, Migration, NoRegistry).alone(),
             Ci(existing::the_adopted_node_is_protected),
             Long(existing::the_migrated_cluster_loses_its_etcd_leader).alone(),
+            Long(existing::an_unplugged_standby_draws_no_clients),
             Long(existing::timers_change_in_place_under_load, Timers).alone(),
             Long(existing::host_nodes_get_a_new_token_key),
             Long(existing::an_existing_cluster_is_upgraded_under_load, AdoptedUpgrade).alone(),

@@ -177,6 +177,28 @@ pub fn the_migrated_cluster_loses_its_etcd_leader(servers: &Servers) -> Result {
     servers.is_healthy()
 }
 
+/// Its keepalived hears no peer and takes the address. Clients that learnt of that would stay with it.
+pub fn an_unplugged_standby_draws_no_clients(servers: &Servers) -> Result {
+    let holds = |server| {
+        servers.on(
+            server,
+            &format!("ip -o address show to {ENDPOINT} | grep ."),
+        )
+    };
+    let standby = if holds(2).is_ok() { 3 } else { 2 };
+    let neighbour = || {
+        servers.shell(&format!(
+            "ip neighbour show {ENDPOINT} | grep -o 'lladdr [^ ]*'"
+        ))
+    };
+    let holder = neighbour()?;
+    servers.run(&format!("node link-down server{standby}"))?;
+    let followed = eventually(|| holds(standby)).and_then(|_| neighbour());
+    servers.run(&format!("node heal server{standby}"))?;
+    equal(followed?, holder)?;
+    servers.is_healthy()
+}
+
 /// TUNING-FIXED. All timers change and change back. No request to the API fails, and no pod restarts.
 pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
     const COUNT: &str = "cd /etc/kubernetes/manifests

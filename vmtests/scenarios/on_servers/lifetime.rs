@@ -126,7 +126,7 @@ pub fn a_host_node_loses_power(servers: &Servers) -> Result {
     const COUNTS: &str = "nft list tables | grep -c regent-silence || true
         pgrep --count --exact 'kubelet|containerd|kube-proxy' || true";
     servers.shell("REGENT_FAULT_LIMIT=5 regent node power-cut w1")?;
-    equal(servers.on(2, COUNTS)?, "2\n0\n")?;
+    equal(servers.on(2, COUNTS)?, "3\n0\n")?;
     eventually_within(SETTLED, || equal(servers.on(2, COUNTS)?, "0\n3\n"))?;
     servers.run("node start w1")?;
     servers.run("up")?;

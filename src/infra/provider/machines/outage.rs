@@ -122,6 +122,7 @@ mod tests {
             xargs() { "$@" $(cat); }
             nft() { log nft "$@"; [ "$1" != -f ] || cat >>calls; }
             sh() { :; }
+            ip() { echo '2: eth0    inet 198.18.0.21/24 scope global eth0'; }
             revert_after() { log "revert after $1"; }
             pod_processes() { [ -e killed ] || echo pid-of-pod; }
             kill() { log kill "$@"; : >killed; }
@@ -150,10 +151,12 @@ mod tests {
             "off\nrevert after 60s\n",
             "ip saddr 198.18.0.1 tcp dport 2222 accept; drop;",
             "arp daddr ip != 198.18.0.21 drop;",
+            "chain link2 { type filter hook egress device \"eth0\"",
             // Docker needs containerd.
             "kill -KILL pid-of-kubelet pid-of-pod\n",
             "systemctl stop kubelet keepalived\nrevert after 1800s\n",
             "nft delete table inet regent-silence\n",
+            "nft delete table netdev regent-silence\n",
             "systemctl start kubelet keepalived\n",
         ];
         let rest = in_order.iter().try_fold(said.as_str(), |rest, next| {

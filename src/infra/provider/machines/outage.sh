@@ -51,6 +51,17 @@ silence() {
 			chain input { type filter hook input priority 0; arp operation request arp daddr ip != $own drop; }
 		}
 	end
+	mute_announcements 2>/dev/null || true
+}
+
+# A keepalived that hears no peer announces the virtual IP through a packet socket, which only this hook sees. The kernel's
+# own ARP packets have no socket, and pass. Needs Linux 5.16.
+mute_announcements() {
+	ip -o -4 address show scope global | while read -r number link _; do
+		echo "table netdev regent-silence {
+			chain link${number%:} { type filter hook egress device \"$link\" priority 0; meta protocol arp meta skuid >= 0 drop; }
+		}"
+	done | nft -f -
 }
 
 # Prints those of the units $@ that run, and notes them for `revert`.
@@ -100,7 +111,7 @@ kill_node() {
 	done
 }
 
-# The server's own keepalived stops too. It would hear no peer, and announce the virtual IP past the firewall.
+# The server's own keepalived stops too, as it would without power.
 cut_power() {
 	silence
 	kill_node keepalived
@@ -109,7 +120,7 @@ cut_power() {
 # Ends the outage, if there is one. Prints `off` if the node had been killed.
 revert() {
 	[ -d "$STATE" ] || return 0
-	for family in inet arp; do nft delete table "$family" regent-silence 2>/dev/null || true; done
+	for family in inet arp netdev; do nft delete table "$family" regent-silence 2>/dev/null || true; done
 	if [ -s "$STATE/stopped" ]; then
 		xargs systemctl reset-failed <"$STATE/stopped" 2>/dev/null || true
 		xargs systemctl start <"$STATE/stopped"
