@@ -33,6 +33,8 @@ pub(super) struct Retries {
     pub(super) timeout: Duration,
     /// The attempts in a row that may fail without adding a byte.
     pub(super) attempts: u32,
+    /// The same for a server that answers 429. Rate limits usually count by the minute.
+    pub(super) attempts_if_limited: u32,
     /// Whether a server that does not answer gets another attempt.
     pub(super) reconnect: bool,
     /// The first pause. Each later one is twice as long.
@@ -42,10 +44,11 @@ pub(super) struct Retries {
 }
 
 impl Retries {
-    /// Outlasts a restart of the server: the pauses add up to 7.5 s.
+    /// Outlasts a restart of the server: the pauses add up to 7.5 s, and to a minute for a rate limit.
     pub(super) const PATIENT: Self = Self {
         timeout: Duration::from_secs(20),
         attempts: 5,
+        attempts_if_limited: 8,
         reconnect: true,
         pause: Duration::from_millis(500),
         longest_pause: Duration::from_secs(60),
@@ -55,6 +58,7 @@ impl Retries {
     pub(super) const QUICK: Self = Self {
         timeout: Duration::from_secs(4),
         attempts: 3,
+        attempts_if_limited: 3,
         reconnect: false,
         pause: Duration::from_millis(500),
         longest_pause: Duration::from_secs(3),
@@ -261,7 +265,11 @@ impl Http {
                 Failure::Busy(_, Some(wait)) => Some(backoff.max(*wait)),
                 _ => Some(backoff),
             };
-            if let Some(pause) = pause.filter(|_| failures < retries.attempts) {
+            let attempts = match failure {
+                Failure::Busy(429, _) => retries.attempts_if_limited,
+                _ => retries.attempts,
+            };
+            if let Some(pause) = pause.filter(|_| failures < attempts) {
                 thread::sleep(pause);
                 continue;
             }

@@ -1,10 +1,13 @@
 //! The ordered list of Debian mirrors.
 
+mod apt;
+
 use std::fs;
-use std::path::Path;
 
 use jiff::Timestamp;
+use regent_model::program;
 
+use super::download::split_login;
 use super::error::FetchError;
 use super::snapshot::SnapshotArchive;
 
@@ -18,27 +21,24 @@ pub struct Mirrors(Vec<String>);
 
 impl Mirrors {
     /// Reads `REGENT_DEBIAN_MIRRORS`, or else the main archive in the host's apt sources. A host without one, such as
-    /// Ubuntu, gets today's state of the snapshot archive.
+    /// Ubuntu, gets `mmdebstrap`'s default mirror, and then today's state of the snapshot archive.
     ///
     /// # Errors
-    /// When neither names a mirror, and the snapshot archive is switched off.
+    /// When nothing names a mirror, and the snapshot archive is switched off.
     pub fn of_this_machine() -> Result<Self, FetchError> {
         let named = std::env::var(VARIABLE).unwrap_or_default();
         let named: Vec<&str> = named.split_whitespace().collect();
-        if named.is_empty() {
-            Self::from_sources(&apt_sources(), |list| fs::read_to_string(list).ok()).or_else(|_| {
-                Self::of_snapshot(SnapshotArchive::from_environment(), Timestamp::now())
-            })
-        } else {
-            Self::new(named)
+        if !named.is_empty() {
+            return Self::new(named);
         }
-    }
-
-    /// The archive as it was at the start of the day of `now`. That path of a snapshot archive is a complete mirror.
-    fn of_snapshot(archive: Option<SnapshotArchive>, now: Timestamp) -> Result<Self, FetchError> {
-        let day = now.strftime("%Y%m%dT000000Z");
-        let base = archive.map(|archive| format!("{}/archive/debian/{day}", archive.base()));
-        Self::new(base.as_deref())
+        let snapshot =
+            SnapshotArchive::from_environment().map(|it| snapshot_mirror(&it, Timestamp::now()));
+        let public = Vec::from_iter(default_mirror().into_iter().chain(snapshot));
+        Self::from_sources(
+            &apt::source_files(),
+            &|path| fs::read_to_string(path).ok(),
+            &public,
+        )
     }
 
     /// Mirrors by base URL.
@@ -67,166 +67,40 @@ impl Mirrors {
 
     /// Removes the user name and password from a mirror URL, for messages.
     pub fn told(url: &str) -> String {
-        let Some((scheme, rest)) = url.split_once("://") else {
-            return url.to_owned();
-        };
-        let (place, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let host = place.rsplit_once('@').map_or(place, |(_, host)| host);
-        format!("{scheme}://{host}{path}")
+        split_login(url).0
     }
 
-    /// Extracts the main archive's mirrors from apt's source files (name and content, in apt's order). An entry may
-    /// refer to a mirror list, as in Debian's cloud images; `read` reads that list.
+    /// Chooses among apt's sources. Unless one is known to be Debian's, the `public` mirrors come too. A source that only
+    /// looks like the archive stays before them, because it may be all that the host can reach.
     fn from_sources(
         files: &[(String, String)],
-        read: impl Fn(&str) -> Option<String>,
+        read: apt::Read<'_>,
+        public: &[String],
     ) -> Result<Self, FetchError> {
-        let entries = files.iter().flat_map(|(name, text)| {
-            if name.ends_with(".sources") {
-                deb822(text)
-            } else {
-                one_line(text)
-            }
-        });
-        let listed = |entry: Entry| {
-            let uris = match entry.uri.strip_prefix("mirror+file:") {
-                None => vec![entry.uri.clone()],
-                Some(list) => {
-                    let list = format!("/{}", list.trim_start_matches('/'));
-                    let text = read(&list).unwrap_or_default();
-                    let first = text
-                        .lines()
-                        .filter_map(|line| line.split_whitespace().next());
-                    first.map(str::to_owned).collect()
-                }
-            };
-            uris.into_iter().map(move |uri| Entry {
-                uri,
-                ..entry.clone()
-            })
-        };
-        let entries = entries.flat_map(listed);
-        let entries: Vec<Entry> = entries.filter(Entry::is_main_archive).collect();
-        Self::new(entries.iter().map(|entry| entry.uri.as_str()))
+        let mut entries = apt::main_archives(files, read);
+        entries.retain(|entry| entry.is_debians(read) != Some(false));
+        let is_known = entries.iter().any(|entry| entry.is_debians(read).is_some());
+        let own = entries.iter().map(|entry| &entry.uri);
+        Self::new(
+            own.chain(public.iter().filter(|_| !is_known))
+                .map(String::as_str),
+        )
     }
 }
 
-/// One entry of apt's sources.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Entry {
-    uri: String,
-    suites: Vec<String>,
-    components: Vec<String>,
+/// Returns the mirror that the installed `mmdebstrap` uses by default. It has no option that prints it.
+fn default_mirror() -> Option<String> {
+    let script = fs::read_to_string(program::find("mmdebstrap")?).ok()?;
+    let assignments = script.lines().filter(|line| line.contains("$mirror"));
+    let mut quoted = assignments.flat_map(|line| line.split(['\'', '"']));
+    let url = quoted.find(|text| text.starts_with("http") && text.ends_with("/debian"));
+    url.map(str::to_owned)
 }
 
-impl Entry {
-    /// Whether this is the archive with the pool that releases are made from: Debian's own suites, without the
-    /// archives of security updates and of other vendors.
-    fn is_main_archive(&self) -> bool {
-        const SUITES: &[&str] = &[
-            "bookworm",
-            "trixie",
-            "forky",
-            "sid",
-            "oldstable",
-            "stable",
-            "testing",
-            "unstable",
-        ];
-        let http = self.uri.starts_with("http://") || self.uri.starts_with("https://");
-        let suite = self
-            .suites
-            .iter()
-            .any(|suite| SUITES.contains(&suite.as_str()));
-        // A vendor may name its suites like Debian's; the path is what mirrors have in common.
-        let path = self
-            .uri
-            .trim_end_matches('/')
-            .rsplit('/')
-            .any(|part| part == "debian");
-        http && suite && path && self.components.iter().any(|component| component == "main")
-    }
-}
-
-fn apt_sources() -> Vec<(String, String)> {
-    let directory = Path::new("/etc/apt/sources.list.d");
-    let mut files: Vec<_> = fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-        .collect();
-    files.sort();
-    files.insert(0, "/etc/apt/sources.list".into());
-    let named = files
-        .into_iter()
-        .filter_map(|path| Some((path.to_str()?.to_owned(), fs::read_to_string(path).ok()?)));
-    named
-        .filter(|(name, _)| name.ends_with(".list") || name.ends_with(".sources"))
-        .collect()
-}
-
-/// Parses `deb [option=value] URI SUITE COMPONENT…` lines.
-fn one_line(text: &str) -> Vec<Entry> {
-    let lines = text
-        .lines()
-        .map(|line| line.split('#').next().unwrap_or_default());
-    lines
-        .filter_map(|line| {
-            let rest = line.trim().strip_prefix("deb ")?.trim_start();
-            let rest = if rest.starts_with('[') {
-                rest.split_once(']')?.1
-            } else {
-                rest
-            };
-            let mut words = rest.split_whitespace().map(str::to_owned);
-            Some(Entry {
-                uri: words.next()?,
-                suites: vec![words.next()?],
-                components: words.collect(),
-            })
-        })
-        .collect()
-}
-
-/// Parses stanzas of `Field: value` lines, continued by lines that begin with a blank.
-fn deb822(text: &str) -> Vec<Entry> {
-    let mut entries = Vec::new();
-    let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
-    for stanza in lines.split(|line| line.trim().is_empty()) {
-        let field = |name: &str| -> Vec<String> {
-            let mut lines = stanza.iter().skip_while(|line| !field_is(line, name));
-            let first = lines
-                .next()
-                .and_then(|line| line.split_once(':'))
-                .map_or("", |(_, value)| value);
-            let more = lines.take_while(|line| line.starts_with([' ', '\t']));
-            std::iter::once(first)
-                .chain(more.copied())
-                .flat_map(str::split_whitespace)
-                .map(str::to_owned)
-                .collect()
-        };
-        let off = field("Enabled")
-            .iter()
-            .any(|value| value == "no" || value == "false");
-        if off || !field("Types").iter().any(|kind| kind == "deb") {
-            continue;
-        }
-        for uri in field("URIs") {
-            entries.push(Entry {
-                uri,
-                suites: field("Suites"),
-                components: field("Components"),
-            });
-        }
-    }
-    entries
-}
-
-fn field_is(line: &str, name: &str) -> bool {
-    line.split_once(':')
-        .is_some_and(|(field, _)| field.eq_ignore_ascii_case(name))
+/// The archive as it was at the start of the day of `now`. That path of a snapshot archive is a complete mirror.
+fn snapshot_mirror(archive: &SnapshotArchive, now: Timestamp) -> String {
+    let day = now.strftime("%Y%m%dT000000Z");
+    format!("{}/archive/debian/{day}", archive.base())
 }
 
 #[cfg(test)]
@@ -234,24 +108,69 @@ mod tests {
     use super::*;
 
     fn mirrors(name: &str, text: &str) -> Vec<String> {
-        let list = |path: &str| {
-            let text = "# a comment\nhttps://listed.example/debian priority:1\n";
-            (path == "/etc/apt/mirrors/debian.list").then(|| text.to_owned())
+        mirrors_beside(name, text, &[])
+    }
+
+    fn mirrors_beside(name: &str, text: &str, public: &[String]) -> Vec<String> {
+        let read = |path: &str| {
+            let text = match path.trim_start_matches("/var/lib/apt/lists/") {
+                "/etc/apt/mirrors/debian.list" => {
+                    "# a comment\nhttps://listed.example/debian priority:1\n"
+                }
+                "own.example_debian_dists_stable_InRelease" => "Hash: SHA256\n\nOrigin: Debian\n",
+                "vendor.example_linux_debian_amd64_dists_stable_InRelease" => "Origin: Vendor\n",
+                _ => return None,
+            };
+            Some(text.to_owned())
         };
-        Mirrors::from_sources(&[(name.to_owned(), text.to_owned())], list)
+        Mirrors::from_sources(&[(name.to_owned(), text.to_owned())], &read, public)
             .map(|mirrors| mirrors.0)
             .unwrap_or_default()
     }
 
+    /// UBUNTU-MIRROR and VENDOR-APT
     #[test]
-    fn a_host_without_a_debian_mirror_uses_the_snapshot_archive() {
+    fn a_host_without_a_known_debian_source_gets_the_public_mirrors() {
+        for (line, expected) in [
+            ("deb http://own.example/ubuntu noble main", "public"),
+            (
+                "deb https://vendor.example/linux/debian/amd64 stable main",
+                "public",
+            ),
+            (
+                "deb http://unfetched.example/debian stable main",
+                "http://unfetched.example/debian public",
+            ),
+            (
+                "deb http://ada:x@own.example/debian/ stable main",
+                "http://ada:x@own.example/debian",
+            ),
+            (
+                "deb [signed-by=/keys/debian-archive-keyring.gpg] http://a.example/debian sid main",
+                "http://a.example/debian",
+            ),
+        ] {
+            assert_eq!(
+                mirrors_beside("x.list", line, &["public".into()]).join(" "),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn mmdebstrap_names_a_default_mirror() {
+        if program::find("mmdebstrap").is_none() {
+            return regent_testing::skipped::because("mmdebstrap is not installed");
+        }
+        assert!(default_mirror().is_some_and(|url| url.parse::<ureq::http::Uri>().is_ok()));
+    }
+
+    #[test]
+    fn a_day_of_the_snapshot_archive_is_a_mirror() {
         let now = "2026-03-04T15:16:17Z".parse().unwrap();
-        let archive = SnapshotArchive::parse("http://snapshots.example/");
-        let mirrors = Mirrors::of_snapshot(archive, now).unwrap();
+        let archive = SnapshotArchive::parse("http://snapshots.example/").unwrap();
         let expected = "http://snapshots.example/archive/debian/20260304T000000Z";
-        assert_eq!(Vec::from_iter(mirrors.bases()), [expected]);
-        let off = Mirrors::of_snapshot(None, now);
-        assert!(matches!(off, Err(FetchError::NoMirror)));
+        assert_eq!(snapshot_mirror(&archive, now), expected);
     }
 
     #[test]

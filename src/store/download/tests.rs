@@ -128,6 +128,16 @@ fn a_busy_server_gets_the_time_that_it_asks_for() {
     assert_eq!(retry_after("soon"), None);
 }
 
+/// UBUNTU-MIRROR
+#[test]
+fn a_rate_limit_is_waited_out() {
+    let server = Server::answering(|request| match request.number {
+        ..5 => Reply::new(429, ""),
+        _ => Reply::new(200, BODY),
+    });
+    Bench::new().get(server.base()).unwrap();
+}
+
 #[test]
 fn retries_back_off_and_end() {
     let (bench, server) = (Bench::new(), Server::unavailable());
