@@ -29,7 +29,9 @@ const REPORT_EVERY: u64 = 1 << 20;
 /// The timeouts and retries of a client.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Retries {
-    /// The timeout for name resolution, for connecting, for the response's head and for each read.
+    /// The timeout for name resolution, and for connecting.
+    pub(super) connect_timeout: Duration,
+    /// The timeout for the response's head, and for each read.
     pub(super) timeout: Duration,
     /// The attempts in a row that may fail without adding a byte.
     pub(super) attempts: u32,
@@ -46,6 +48,7 @@ pub(super) struct Retries {
 impl Retries {
     /// Outlasts a restart of the server: the pauses add up to 7.5 s, and to a minute for a rate limit.
     pub(super) const PATIENT: Self = Self {
+        connect_timeout: Duration::from_secs(20),
         timeout: Duration::from_secs(20),
         attempts: 5,
         attempts_if_limited: 8,
@@ -54,9 +57,10 @@ impl Retries {
         longest_pause: Duration::from_secs(60),
     };
 
-    /// Finds out within seconds whether a server can be reached.
+    /// Finds out within seconds whether a server can be reached. One that has accepted the connection may be slow.
     pub(super) const QUICK: Self = Self {
-        timeout: Duration::from_secs(4),
+        connect_timeout: Duration::from_secs(4),
+        timeout: Self::PATIENT.timeout,
         attempts: 3,
         attempts_if_limited: 3,
         reconnect: false,
@@ -113,8 +117,8 @@ impl Http {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
-            .timeout_resolve(timeout)
-            .timeout_connect(timeout)
+            .timeout_resolve(Some(retries.connect_timeout))
+            .timeout_connect(Some(retries.connect_timeout))
             .timeout_send_request(timeout)
             .timeout_recv_response(timeout)
             .timeout_per_read(timeout)

@@ -233,6 +233,7 @@ fn progress_is_reported_and_ends_at_the_total() {
 fn a_quick_client_gives_a_silent_server_one_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let retries = Retries {
+        connect_timeout: Duration::from_millis(200),
         timeout: Duration::from_millis(200),
         pause: Duration::from_secs(30),
         ..Retries::QUICK

@@ -124,11 +124,21 @@ pub fn realise_addons(
     plan: &Plan,
     events: &Events,
 ) -> Result<BTreeMap<String, Utf8PathBuf>, ImageError> {
-    if plan.addon_references().is_empty() {
+    build_addons(store, &plan.addon_references(), events)
+}
+
+/// Like [`realise_addons`], for the images with these names on a node.
+pub(super) fn build_addons(
+    store: &Utf8Path,
+    wanted: &[impl AsRef<str>],
+    events: &Events,
+) -> Result<BTreeMap<String, Utf8PathBuf>, ImageError> {
+    if wanted.is_empty() {
         return Ok(BTreeMap::new());
     }
     Selector::new(store).build(events, |lock| {
-        let (images, store) = (addon_images(lock, plan)?, Store::open(store)?);
+        let (mut images, store) = (all_addon_images(lock)?, Store::open(store)?);
+        images.retain(|image| wanted.iter().any(|name| name.as_ref() == image.reference));
         let archives = images.iter().map(|image| Arc::clone(&image.archive));
         store.realise_all(&archives.collect::<Vec<_>>(), events)?;
         let built = images.into_iter().map(|image| {

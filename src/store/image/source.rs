@@ -216,12 +216,15 @@ impl Request {
         Ok(Release::new(self.upstream.clone(), pins))
     }
 
-    fn pin_node(&self, from: &Upstream, known: &UpstreamPins) -> Result<Release, ImageError> {
+    /// Asks `first` for kubeadm. Once that has answered, the other servers are worth waiting for.
+    fn pin_node(&self, first: &Upstream, known: &UpstreamPins) -> Result<Release, ImageError> {
         let (mut release, version) = (self.release(known)?, self.version);
-        let from = Some(from).filter(|_| !self.locked);
+        let [first, rest] = [first, &self.upstream].map(|it| Some(it).filter(|_| !self.locked));
+        let mut from = first;
         // A cluster that is too old for regent can still be backed up.
         if version.is_supported() || self.needs.has_release() {
-            let kubeadm = release.pin_kubeadm(from, version)?;
+            let kubeadm = release.pin_kubeadm(first, version)?;
+            from = rest;
             if let Err(ImageError::Version { .. }) = Components::of(version) {
                 let kubeadm = Store::open(&self.store)?.realise(&kubeadm, &self.events)?;
                 Components::learn_from_kubeadm(version, &kubeadm)?;

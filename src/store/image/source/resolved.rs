@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
-use regent_model::config::{Driver, KubernetesVersion, SourceSettings};
-use regent_model::event::Events;
+use regent_model::config::{Driver, KubernetesVersion, Source, SourceSettings};
+use regent_model::event::{Events, chain};
 use regent_model::plan::Plan;
 
 use super::Request;
-use crate::image::addons::{AddonImage, addon_images, all_addon_images, realise_addons};
+use crate::image::addons::{
+    AddonImage, addon_images, all_addon_images, build_addons, realise_addons,
+};
 use crate::image::parts::{Parts, etcd_image, parts, parts_from};
 use crate::image::server::ServerSources;
 use crate::image::upstream::{Release, Upstream};
@@ -88,15 +90,65 @@ impl Resolved {
     /// Downloads or builds the images of a plan's add-ons. Returns the archive of each, by its name on a node.
     pub fn realise_addons(&self, plan: &Plan) -> Result<BTreeMap<String, Utf8PathBuf>, ImageError> {
         let Request { store, events, .. } = &self.request;
-        if self.release.is_none() {
+        let Some(mut release) = self.release.clone() else {
             return realise_addons(store, plan, events);
+        };
+        let (mut archives, opened) = (BTreeMap::new(), Store::open(store)?);
+        let mut lacking = Vec::new();
+        for image in addon_images(&Selector::new(store).select()?.lock, plan)? {
+            match self.download_addon(&mut release, &opened, &image)? {
+                Some(path) => drop(archives.insert(image.reference, path)),
+                None => lacking.push(image.reference),
+            }
         }
-        let images = self.addon_images(&Selector::new(store).select()?.lock, plan)?;
-        let archives: Vec<_> = images.iter().map(|it| Arc::clone(&it.archive)).collect();
-        let store = Store::open(store)?;
-        store.realise_all(&archives, events)?;
-        let located = |image: AddonImage| (image.reference, store.output(image.archive.path()));
-        Ok(images.into_iter().map(located).collect())
+        self.request.record(&release)?;
+        archives.extend(build_addons(store, &lacking, events)?);
+        Ok(archives)
+    }
+
+    /// Downloads upstream's image of an add-on, and adds its pin to `release`. Returns `None` if `source: auto` takes
+    /// regent's build instead. It never does for a pinned image.
+    pub(super) fn download_addon(
+        &self,
+        release: &mut Release,
+        store: &Store,
+        image: &AddonImage,
+    ) -> Result<Option<Utf8PathBuf>, ImageError> {
+        let Request {
+            wanted,
+            locked,
+            upstream,
+            events,
+            ..
+        } = &self.request;
+        let may_build =
+            *wanted == Source::Auto && !release.pins.images.contains_key(&image.upstream);
+        if may_build && store.is_valid(image.archive.path()) {
+            return Ok(None);
+        }
+        let mut pinned = release.clone();
+        let mut download = || -> Result<Utf8PathBuf, ImageError> {
+            pinned.pin_images(
+                Some(upstream).filter(|_| !locked),
+                std::slice::from_ref(&image.upstream),
+            )?;
+            Ok(store.realise(&pinned.image_as(&image.upstream, &image.reference)?, events)?)
+        };
+        match download() {
+            Ok(path) => {
+                *release = pinned;
+                Ok(Some(path))
+            }
+            Err(error) if may_build && error.is_unreachable() => {
+                events.note(format!(
+                    "{} is built from source: {}",
+                    image.upstream,
+                    chain(&error)
+                ));
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the images of a plan's add-ons. Upstream's are pinned, and have the names that the manifests use.

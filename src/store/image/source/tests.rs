@@ -323,6 +323,50 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
     }
 }
 
+/// SLOW-LOOKUP
+#[test]
+fn auto_waits_for_a_slow_server() {
+    let slow = mirror(|path| {
+        if path.ends_with("kubeadm.sha256") {
+            std::thread::sleep(std::time::Duration::from_secs(5));
+        }
+        None
+    });
+    let project = Project::new();
+    assert!(
+        !project
+            .request(Source::Auto, slow.base())
+            .resolve()
+            .unwrap()
+            .is_build()
+    );
+}
+
+/// HUB-LIMIT. The limit may be reached before the lookup, or after it.
+#[test]
+fn auto_builds_an_add_on_whose_registry_limits_requests() {
+    let plan = planned(|spec| spec.addons.metrics_server = true);
+    let image = &crate::image::addons::addon_images(&lock(), &plan).unwrap()[0];
+    for (wanted, limited) in [
+        (Source::Auto, "metrics-server/manifests"),
+        (Source::Auto, "metrics-server/blobs"),
+        (Source::Upstream, "metrics-server/manifests"),
+    ] {
+        let mirror = mirror(move |path| path.contains(limited).then(|| Reply::new(429, "")));
+        let project = Project::new();
+        let resolved = project.request(wanted, mirror.base()).resolve().unwrap();
+        let mut release = resolved.release.clone().unwrap();
+        let downloaded = resolved.download_addon(&mut release, &project.store(), image);
+        if wanted == Source::Auto {
+            assert_eq!(downloaded.unwrap(), None);
+            project.assert_said("429");
+        } else {
+            assert!(downloaded.unwrap_err().is_unreachable());
+        }
+        assert!(!release.pins.images.contains_key(&image.upstream));
+    }
+}
+
 #[test]
 fn a_build_sends_no_request() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
