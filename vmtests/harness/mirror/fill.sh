@@ -170,7 +170,7 @@ if begin "$at"; then
 fi
 printf v%s "$version" >"$mirror/www/dl.k8s.io/release/stable-$minor.txt"
 
-at=$github/containerd/containerd/releases/download/v$CONTAINERD name=containerd-$CONTAINERD-linux-amd64.tar.gz
+at=$github/containerd/containerd/releases/download/v$CONTAINERD name=containerd-static-$CONTAINERD-linux-amd64.tar.gz
 if begin "$at"; then
 	install -D -t "$work/tree/bin" "$NODE_ROOT"/usr/bin/{containerd,containerd-shim-runc-v2,ctr}
 	pack "$work/tree" bin | gzip -n1 >"$work/assets/$name"

@@ -323,6 +323,22 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
     }
 }
 
+/// OLD-GLIBC
+#[test]
+fn containerd_is_static_unless_a_mirror_or_a_pin_has_only_the_dynamic_build() {
+    let whole = mirror(|_| None);
+    let older = mirror(|path| path.contains("-static-").then(|| Reply::new(404, "")));
+    for (first, is_static) in [(&whole, true), (&older, false)] {
+        let project = Project::new();
+        for mirror in [first, &whole] {
+            let resolved = project.request(Source::Upstream, mirror.base()).resolve();
+            project.download(&resolved.unwrap()).unwrap();
+            let pins = fs::read_to_string(project.lock_file()).unwrap();
+            assert_eq!(pins.contains("containerd-static-"), is_static);
+        }
+    }
+}
+
 /// SLOW-LOOKUP
 #[test]
 fn auto_waits_for_a_slow_server() {

@@ -30,6 +30,8 @@ pub(super) struct Asset {
     checksums: String,
     /// Its name in the store.
     pub(super) name: String,
+    /// The file that earlier releases of regent took instead. Lock files pin it, and mirrors may have only that one.
+    pub(super) earlier: Option<Box<Self>>,
 }
 
 impl Asset {
@@ -40,13 +42,21 @@ impl Asset {
             file: binary.to_owned(),
             checksums: format!("{binary}.sha256"),
             name: format!("{binary}-{version}"),
+            earlier: None,
         }
     }
 
+    /// The static build, because the dynamic one needs glibc 2.35, and RHEL 9 has 2.34.
     pub(super) fn containerd(version: &str) -> Self {
-        let file = format!("containerd-{version}-linux-amd64.tar.gz");
-        let checksums = format!("{file}.sha256sum");
-        Self::github("containerd/containerd", version, file, checksums)
+        let build = |name: &str| {
+            let file = format!("{name}-{version}-linux-amd64.tar.gz");
+            let checksums = format!("{file}.sha256sum");
+            Self::github("containerd/containerd", version, file, checksums)
+        };
+        Self {
+            earlier: Some(Box::new(build("containerd"))),
+            ..build("containerd-static")
+        }
     }
 
     pub(super) fn runc(version: &str) -> Self {
@@ -81,6 +91,7 @@ impl Asset {
             name: file.clone(),
             file,
             checksums,
+            earlier: None,
         }
     }
 
@@ -93,6 +104,7 @@ impl Asset {
             file: rename(self.file),
             checksums: rename(self.checksums),
             name: rename(self.name),
+            earlier: self.earlier.map(|it| Box::new(it.on(architecture))),
         }
     }
 
@@ -180,7 +192,7 @@ mod tests {
             .map(|it| format!("{} {}", it.key(), it.checksums));
         insta::assert_snapshot!(lines.join("\n"), @r"
         dl.k8s.io/release/v1.33.4/bin/linux/amd64/kubeadm kubeadm.sha256
-        github.com/containerd/containerd/releases/download/v2.4.2/containerd-2.4.2-linux-amd64.tar.gz containerd-2.4.2-linux-amd64.tar.gz.sha256sum
+        github.com/containerd/containerd/releases/download/v2.4.2/containerd-static-2.4.2-linux-amd64.tar.gz containerd-static-2.4.2-linux-amd64.tar.gz.sha256sum
         github.com/opencontainers/runc/releases/download/v1.5.3/runc.amd64 runc.sha256sum
         github.com/containernetworking/plugins/releases/download/v1.10.0/cni-plugins-linux-amd64-v1.10.0.tgz cni-plugins-linux-amd64-v1.10.0.tgz.sha256
         github.com/kubernetes-sigs/cri-tools/releases/download/v1.33.0/crictl-v1.33.0-linux-amd64.tar.gz crictl-v1.33.0-linux-amd64.tar.gz.sha256

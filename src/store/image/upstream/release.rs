@@ -67,6 +67,14 @@ impl UpstreamPins {
         }
     }
 
+    /// Returns the file that stands for `asset`: its earlier form if that is pinned.
+    fn chosen<'a>(&self, asset: &'a Asset) -> &'a Asset {
+        let earlier = asset.earlier.as_deref();
+        earlier
+            .filter(|it| self.files.contains_key(&it.key()))
+            .unwrap_or(asset)
+    }
+
     /// The pinned releases of Kubernetes.
     pub(crate) fn versions(&self) -> impl Iterator<Item = KubernetesVersion> {
         let keys = self.files.keys();
@@ -197,7 +205,9 @@ impl Release {
             files,
             images: digests,
         } = &self.pins;
-        let assets = assets.iter().filter(|it| !files.contains_key(&it.key()));
+        let assets = assets
+            .iter()
+            .filter(|it| !files.contains_key(&self.pins.chosen(it).key()));
         let images = images.iter().filter(|it| !digests.contains_key(*it));
         let Some(from) = from else {
             let mut missing = assets.map(Asset::key).chain(images.cloned());
@@ -205,7 +215,12 @@ impl Release {
         };
         let file = |asset: &Asset| -> Result<UpstreamPins, StoreError> {
             let mut pin = UpstreamPins::default();
-            pin.files.insert(asset.key(), from.checksum(asset)?);
+            match (from.checksum(asset), &asset.earlier) {
+                (Err(DownloadError::NotFound { .. }), Some(earlier)) => {
+                    pin.files.insert(earlier.key(), from.checksum(earlier)?)
+                }
+                (sha256, _) => pin.files.insert(asset.key(), sha256?),
+            };
             Ok(pin)
         };
         let image = |name: &String| -> Result<UpstreamPins, StoreError> {
@@ -321,6 +336,7 @@ impl Release {
     }
 
     fn file(&self, asset: Asset) -> Result<Arc<Derivation>, ImageError> {
+        let asset = self.pins.chosen(&asset).clone();
         let (name, key) = (asset.name.clone(), asset.key());
         let file = ReleasedFile {
             upstream: Arc::clone(&self.upstream),
@@ -337,7 +353,7 @@ impl Release {
         version: &str,
         names: &[&'static str],
     ) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {
-        let unpacked = format!("unpacked-{}", archive.name);
+        let unpacked = format!("unpacked-{}", self.pins.chosen(&archive).name);
         let programs = Derivation::build(&unpacked, Programs(self.file(archive)?))?;
         let program = |&name: &&'static str| {
             let programs = Arc::clone(&programs);
@@ -350,7 +366,7 @@ impl Release {
 
     fn provenance(&self, projects: &Projects) -> Result<Arc<Derivation>, ImageError> {
         let (assets, mut pins) = (projects.assets(), self.pins.clone());
-        let is_used = |key: &String| assets.iter().any(|asset| asset.key() == *key);
+        let is_used = |key: &String| assets.iter().any(|it| self.pins.chosen(it).key() == *key);
         pins.files.retain(|key, _| is_used(key));
         pins.images.retain(|name, _| projects.images.contains(name));
         let files = assets.into_iter().map(|asset| self.file(asset));

@@ -86,7 +86,7 @@ fn arm64_has_its_own_pins_files_and_manifests() {
     let keys = Vec::from_iter(pins.files.into_keys()).join("\n");
     for key in [
         "/bin/linux/arm64/kubelet",
-        "containerd-2.4.2-linux-arm64.tar.gz",
+        "containerd-static-2.4.2-linux-arm64.tar.gz",
         "cni-plugins-linux-arm64-v",
         ".0-linux-arm64.tar.gz",
     ] {
