@@ -14,8 +14,9 @@ END
 # SSH is up before containerd, and an operator may have stopped containerd.
 systemctl start containerd
 # Since containerd 2.0 an import is five times slower without --local (89 MB: 12 s against 2.4 s). Older versions do not
-# have that flag.
-ctr --namespace k8s.io images import --local archive.part 2>/dev/null || ctr --namespace k8s.io images import archive.part
+# have that flag. Without --platform, it also wants the 32-bit image that an index lists.
+ctr --namespace k8s.io images import --local --platform "linux/$(uname -m)" archive.part 2>/dev/null ||
+	ctr --namespace k8s.io images import archive.part
 # If a name were missing, regent would import the archive again in every round.
 there=$(ctr --namespace k8s.io images list --quiet)
 for name; do

@@ -124,7 +124,8 @@ manifest() {
 		jq -c --arg architecture "$architecture" '.platform = {architecture: $architecture, os: "linux"}'
 }
 
-# image NAME:TAG: stores an image for two architectures. The first, arm64, has no binary, so a client must choose.
+# image NAME:TAG: stores an image for several architectures. Only amd64 has a binary, so a client must choose.
+# MANY-PLATFORMS: by default, containerd takes 386 for its own too.
 image() {
 	local name=${1%:*} tag=${1##*:} user=0 base=() entrypoint binaries manifests
 	begin "$mirror/images/$name/$tag" || return 0
@@ -150,7 +151,7 @@ image() {
 			;;
 	esac
 	mkdir -p "$work/empty"
-	manifests=$(manifest arm64 "$user" "$entrypoint" "$work/empty")
+	manifests=$(for other in 386 arm arm64; do manifest "$other" "$user" "$entrypoint" "$work/empty"; done)
 	manifests+=$(manifest amd64 "$user" "$entrypoint" "${base[@]}" "$work/tree")
 	jq -cs '{schemaVersion: 2, mediaType: "application/vnd.oci.image.index.v1+json", manifests: .}' <<<"$manifests" |
 		blob index.v1+json | jq -c '{schemaVersion: 2, manifests: [.]}' >"$work/assets/index.json"

@@ -216,12 +216,13 @@ step_containerd() {
 
 # Imports the image archives in the parts $@, and pins them: no registry may have them.
 step_images() {
-	# Without --local, containerd 2 imports five times slower. The server's own copy of an image stays.
+	# Without --local, containerd 2 imports five times slower. Without --platform, it also wants an index's 32-bit image.
+	# The server's own copy of an image stays.
 	sed -n 's|^registry\.k8s\.io/\(.*/\)\?\([^/@]*\):\([^/:]*\)$|./image-\2-\3.tar|p' "$RECORD/before/images" >"$RECORD/present"
 	jobs=
 	for name; do
 		read_part "$name" tar -b 128 --exclude-from "$RECORD/present" -xf - \
-			--to-command 'ctr --namespace k8s.io images import --local - >/dev/null && cat >/dev/null' &
+			--to-command "ctr --namespace k8s.io images import --local --platform linux/$(uname -m) - >/dev/null && cat >/dev/null" &
 		jobs="$jobs $!"
 	done
 	for job in $jobs; do wait "$job"; done
