@@ -293,7 +293,7 @@ fn attributes_hash(path: &Path, metadata: &Metadata) -> io::Result<Sha256> {
     Ok(attributes(kind, mode(metadata), uid, gid).hash())
 }
 
-fn extended_attributes(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+pub(crate) fn extended_attributes(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     // The kernel's own limits: XATTR_LIST_MAX and XATTR_SIZE_MAX.
     let mut list = vec![0; 65536];
     let length = match rustix::fs::llistxattr(path, &mut list[..]) {
