@@ -217,6 +217,7 @@ pub fn features() -> Vec<Journey> {
         },
         journey! { "egress", 2 minutes, Sequential,
             Fixture(egress::a_host_has_no_lab_yet),
+            Long(egress::names_resolve_if_resolv_conf_is_a_link),
             Long(egress::egress_is_switched_on_a_running_lab),
             Long(egress::schedulable_changes_both_ways),
         },

@@ -47,6 +47,23 @@ pub fn a_host_has_no_lab_yet(workspace: &Workspace) -> Result<HostedLab> {
     HostedLab::new(workspace)
 }
 
+/// RESOLV-LINK. The host's `/etc` is an overlay for the time of one `up`.
+pub fn names_resolve_if_resolv_conf_is_a_link(HostedLab { lab, outside }: &HostedLab) -> Result {
+    let scratch = outside.directory();
+    lab.write(&format!("{CLUSTER}network: {{egress: true}}\n"))?;
+    lab.shell(&format!(
+        "mkdir {scratch}/etc; ln -s {scratch}/resolv.conf {scratch}/etc
+        mount -t overlay -o lowerdir={scratch}/etc:/etc overlay /etc"
+    ))?;
+    let resolved = lab
+        .run("up")
+        .and_then(|_| lab.ssh("m1", "getent hosts www.example.test"));
+    lab.shell("umount --lazy /etc")?;
+    contains(resolved?, "203.0.113.1")?;
+    lab.write(CLUSTER)?;
+    lab.up_changes_it()
+}
+
 /// Egress is switched on and off while a pod runs. The host has its resolver, its proxy and a private service on its
 /// loopback.
 pub fn egress_is_switched_on_a_running_lab(HostedLab { lab, outside }: &HostedLab) -> Result {

@@ -31,6 +31,7 @@ const TAP: &str = "egress0";
 /// The stack's /24. It is link-local, so that it hides no network that the host can route to.
 const STACK_PREFIX: &str = "169.254.53";
 
+const START: &str = include_str!("../scripts/start-egress.sh");
 const OPEN: &str = include_str!("../scripts/open-egress.sh");
 const CLOSE: &str = include_str!("../scripts/close-egress.sh");
 
@@ -92,7 +93,8 @@ fn stack(services: &Services) -> Result<Service, LabError> {
         "--propagation=slave",
         "sh",
         "-c",
-        r#"exec "$0" "$@" 3>&1"#,
+        START,
+        "sh",
         program.as_str(),
         "--ready-fd=3",
         "--disable-host-loopback",
