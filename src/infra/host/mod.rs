@@ -1,5 +1,6 @@
 //! Access to this host's kernel: processes, cgroups, mounts, network namespaces and interfaces.
 
+pub(crate) mod bridge_filter;
 pub(crate) mod cgroup;
 pub(crate) mod cpu_weight;
 pub mod directories;

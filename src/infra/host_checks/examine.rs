@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::facts;
 use super::guest::{Guests, guests};
+use crate::host::bridge_filter;
 use crate::lab::egress::STACK;
 use crate::lab::holder::libvirt_drivers;
 
@@ -133,7 +134,7 @@ fn examine_with(state: &Utf8Path, store: &Utf8Path, space: (u64, &str)) -> Vec<F
         "network",
         "libvirt-daemon-driver-lxc",
     ));
-    findings.push(for_egress(false));
+    findings.extend([for_services(), for_egress(false)]);
     findings.extend([virtual_machines(state), go(), memory()]);
     findings.push(overlay(state));
     findings.push(disk("disk of the state", state, space));
@@ -154,6 +155,22 @@ pub fn for_machines() -> Vec<Finding> {
     let programs = MACHINE_PROGRAMS.iter().map(program_finding);
     let driver = libvirt_driver_finding("qemu", "libvirt-daemon-driver-qemu");
     programs.chain([driver]).collect()
+}
+
+/// Checks what Services need on container nodes. In a container, only loading the module shows that the kernel has it.
+pub fn for_services() -> Finding {
+    let sysctl = Utf8Path::new("/proc/sys");
+    let state = if bridge_filter::is_loaded(sysctl) || bridge_filter::is_installed() {
+        fine("the kernel can filter bridged traffic")
+    } else if bridge_filter::load(sysctl) {
+        fine(bridge_filter::LOADED)
+    } else {
+        missing(
+            "cannot load the kernel module br_netfilter, without which pods have no DNS",
+            "as root, and outside any container: modprobe br_netfilter",
+        )
+    };
+    finding("br_netfilter", state)
 }
 
 /// Checks what `network.egress` needs. Unless it is `needed`, a lack is only a warning.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::process::Command;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -21,6 +20,7 @@ use super::lock::{Lock, LockError};
 use super::own::is_another;
 use super::record::Connection;
 use super::{LabError, LabPaths, holder};
+use crate::host::bridge_filter;
 use crate::host::process::ProcessId;
 use crate::host::user::User;
 
@@ -231,28 +231,14 @@ impl Host {
         Ok(any_lab_alive)
     }
 
-    /// Loads `br_netfilter`, a module in Debian's kernel. Without it, a reply from a pod on the same node bypasses the
-    /// Service's rules and is lost. The host's own bridges stay unfiltered.
-    fn filter_bridges(&self, events: &Events) {
-        let settings = self.sysctl.join("net/bridge");
-        if settings.exists() {
-            return;
-        }
-        let loaded = Command::new("modprobe").arg("br_netfilter").output();
-        if !loaded.is_ok_and(|output| output.status.success()) {
-            return events.warn(
-                "this host's kernel has no br_netfilter: pods will not reach Services whose pods are on the same node",
-            );
-        }
-        for family in ["ip", "ip6", "arp"] {
-            // New network namespaces, such as the lab's, still have filtering on.
-            let _ = fs::write(settings.join(format!("bridge-nf-call-{family}tables")), "0");
-        }
-        events.note("loaded br_netfilter until the next reboot, and disabled it for this host's own bridges");
-    }
-
     fn raise(&self, events: &Events) -> Result<(), LabError> {
-        self.filter_bridges(events);
+        if !bridge_filter::is_loaded(&self.sysctl) {
+            match bridge_filter::load(&self.sysctl) {
+                true => events.note(bridge_filter::LOADED),
+                false => events
+                    .warn("cannot load br_netfilter: pods on container nodes will have no DNS"),
+            }
+        }
         let (name, wanted) = INOTIFY;
         let file = self.sysctl.join(name);
         let current = self.setting(name)?;

@@ -63,6 +63,9 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
     if plan.connect == Connect::Private {
         require(host_checks::for_labs(), HostSetup::Labs)?;
     }
+    if capabilities.local_containers {
+        require(vec![host_checks::for_services()], HostSetup::Labs)?;
+    }
     if plan.network.egress {
         require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
     }
