@@ -123,16 +123,21 @@ pub fn the_first_verdict_is_a_pass(user: &User) -> Result {
     equal(&verdict["subject"]["versions"]["tuning"], "fastest")
 }
 
-/// The chart has a claim and a LoadBalancer Service, and its image comes from a registry.
+/// The chart has a claim and a LoadBalancer Service, and its image comes from a registry. HOST-PORT: its only pod has port 80 of
+/// its node.
 pub fn helm_installs_an_application(user: &mut User) -> Result {
     user.host.lab.append(&format!(
-        "{REGISTRIES}ports: [{{hostPort: 8080, service: default/shop}}]"
+        "{REGISTRIES}ports: [{{hostPort: 8080, service: default/shop}}, {{hostPort: 8081, nodePort: 80}}]"
     ))?;
     user.types("sudo regent up")?;
     user.types(&format!(
         "helm install shop ./chart --set image={IMAGE} --wait --timeout 3m"
     ))?;
     user.page = eventually(|| user.ask_by_port())?;
+    equal(
+        &user.types(&format!("{CURL} http://localhost:8081/"))?,
+        &user.page,
+    )?;
     equal(&eventually(|| user.ask_by_address())?, &user.page)
 }
 

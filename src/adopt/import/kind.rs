@@ -15,9 +15,6 @@ const DEFAULTS: [(&str, &str); 4] = [
     ("networking.ipFamily", "ipv4"),
 ];
 
-/// The default range of NodePorts.
-const NODE_PORTS: std::ops::RangeInclusive<u64> = 30000..=32767;
-
 /// Carries the configuration over. `directory` holds it.
 pub fn convert(draft: &mut Draft, mut input: Value, directory: &Utf8Path) {
     take(&mut input, "apiVersion");
@@ -262,12 +259,6 @@ fn port(draft: &mut Draft, setting: &str, mut mapping: Value) {
     let protocol = scalar(&take(&mut mapping, "protocol"));
     if protocol.is_some_and(|it| !it.eq_ignore_ascii_case("tcp")) {
         return draft.omit(setting, "`ports` forwards only TCP");
-    }
-    if !node.as_u64().is_some_and(|it| NODE_PORTS.contains(&it)) {
-        let reason = format!(
-            "port {node} is not a NodePort; name its Service in `ports`, such as `{{hostPort: {host}, service: NAMESPACE/NAME}}`"
-        );
-        return draft.omit(setting, &reason);
     }
     let mut entry = json!({"hostPort": host, "nodePort": node});
     if !is_blank(&address) {

@@ -25,6 +25,7 @@ spec:
         - |
           [ -s /data/index.html ] || /busybox cat /proc/sys/kernel/random/uuid >/data/index.html
           exec /busybox httpd -f -p 8080 -h /data
+        ports: [{containerPort: 8080, hostPort: 80}]
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
         volumeMounts: [{name: data, mountPath: /data}]
       volumes: [{name: data, persistentVolumeClaim: {claimName: shop}}]
