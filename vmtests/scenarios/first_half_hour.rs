@@ -96,7 +96,7 @@ pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
         port: 5000,
         ..outside.registry(Side::Outside)?
     })?;
-    let archive = Images::of_program("busybox", &busybox()?, scratch)?.write(IMAGE, "shop", 1)?;
+    let archive = Images::of_program("busybox", &busybox()?, scratch)?.write(IMAGE, "shop", 0)?;
     registry.push_archive(archive.as_std_path(), "shop/web:1")?;
 
     let user = User {
@@ -139,6 +139,24 @@ pub fn helm_installs_an_application(user: &mut User) -> Result {
         &user.page,
     )?;
     equal(&eventually(|| user.ask_by_address())?, &user.page)
+}
+
+/// LOADED-THEN-PULLED. The application's node has pulled the same image under its own name.
+pub fn a_loaded_image_starts_where_it_was_also_pulled(user: &User) -> Result {
+    let HostedLab { lab, outside } = &user.host;
+    let archive = Images::of_program("busybox", &busybox()?, outside.directory())?
+        .write("web:dev", "shop", 0)?;
+    user.types(&format!("sudo regent load {archive}"))?;
+    let overrides = json!({"spec": {"nodeName": lab.get("pods -l app=shop", "..spec.nodeName")?}});
+    user.types(&format!(
+        "kubectl run loaded --image=web:dev --overrides '{overrides}' --command -- /busybox sleep 600
+        kubectl wait --for=condition=Ready pod/loaded --timeout=60s"
+    ))?;
+    equal(
+        lab.get("pod loaded", "..imageID")?,
+        lab.get("pods -l app=shop", "..imageID")?,
+    )?;
+    user.types("kubectl delete pod loaded --now").map(drop)
 }
 
 pub fn the_application_survives_a_masters_power_cut(user: &User) -> Result {

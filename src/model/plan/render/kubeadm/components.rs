@@ -33,6 +33,9 @@ pub(super) fn kubelet(plan: &Plan) -> KubeletConfiguration {
         fail_swap_on: lxc.then_some(false),
         // In a lab, a deleted image cannot be pulled again. On servers, regent's own images are pinned instead.
         image_gc_high_threshold_percent: in_lab.then_some(100),
+        // Once a loaded image has also been pulled under another name, the kubelet would ask a registry for the loaded name.
+        image_pull_credentials_verification_policy: (in_lab && verifies_pulls_by_default(plan))
+            .then_some("NeverVerify"),
         // A lab's containers evict only on memory: the disk is the host's, and its usage says nothing about the node.
         eviction_hard: (lxc && in_lab).then(|| BTreeMap::from([("memory.available", "100Mi")])),
         // The time for which a node takes no pods after memory pressure. The default is five minutes.
@@ -53,6 +56,14 @@ pub(super) fn kubelet(plan: &Plan) -> KubeletConfiguration {
             short_back_off.then_some(("KubeletCrashLoopBackOffMax", true)),
         ),
     }
+}
+
+/// A kubelet exits if it has a verification policy while that feature is off.
+fn verifies_pulls_by_default(plan: &Plan) -> bool {
+    let patches = plan.patches.iter().map(|(_, text)| text);
+    let mut settings = patches.chain(plan.extra_args.kubelet.values());
+    plan.kubernetes.minor >= 35
+        && !settings.any(|it| it.contains("KubeletEnsureSecretPulledImages"))
 }
 
 pub(super) fn proxy(plan: &Plan) -> KubeProxyConfiguration {

@@ -440,4 +440,23 @@ mod tests {
             assert_eq!(arguments.contains(",addon"), expected, "{arguments}");
         }
     }
+
+    #[test]
+    fn a_kubelet_without_the_feature_gets_no_verification_policy() {
+        for (version, gate, expected) in [
+            ("1.35.0", "Other", Some("NeverVerify")),
+            ("1.34.4", "Other", None),
+            ("1.35.0", "KubeletEnsureSecretPulledImages", None),
+        ] {
+            let plan = planned(|spec| {
+                spec.kubernetes = version.parse().unwrap();
+                spec.kubeadm.extra_args.kubelet =
+                    [("feature-gates".into(), format!("{gate}=false"))].into();
+            });
+            assert_eq!(
+                kubelet(&plan).image_pull_credentials_verification_policy,
+                expected
+            );
+        }
+    }
 }

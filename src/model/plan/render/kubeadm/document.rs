@@ -316,6 +316,8 @@ pub(super) struct KubeletConfiguration {
     )]
     pub(super) image_gc_high_threshold_percent: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) image_pull_credentials_verification_policy: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) eviction_hard: Option<BTreeMap<&'static str, &'static str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) eviction_pressure_transition_period: Option<&'static str>,
