@@ -1,6 +1,7 @@
 # A highly available Kubernetes cluster with 3 control-plane nodes, stacked etcd, 2 workers and a load balancer.
-# Only apiVersion and name are required. The values below are the defaults, except for the four that are `true`:
-# remove those for a sealed lab without add-ons. `regent schema` and docs/cluster-yaml.md describe every key.
+# Only apiVersion and name are required. The values below are the defaults, except for `tuning`, `driver` and the four
+# that are `true`: remove those four for a sealed lab without add-ons.
+# `regent schema` and docs/cluster-yaml.md describe every key.
 apiVersion: regent/v1
 
 # The name of the cluster and its lab. libvirt domains are named NAME-NODE, such as demo-m1.
@@ -128,12 +129,13 @@ network:
   # extraSans: [api.example.com, 203.0.113.7]
 
 hypervisor:
-  # `lxc` runs system containers, `qemu` virtual machines. `auto` uses qemu if hardware virtualisation works.
-  driver: auto
+  # `lxc` runs system containers, which are the best tested. For virtual machines, write `qemu`, or `auto` to get
+  # them only where hardware virtualisation works.
+  driver: lxc
   # Without hardware virtualisation, slow the clocks of qemu's nodes, so that several control-plane nodes work.
   # slowdown: 20
-  # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system, qemu:///system
-  # or qemu+ssh://root@HOST/system.
+  # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system, or with `qemu` above
+  # qemu:///system or qemu+ssh://root@HOST/system.
   connect: private
 
 # How joining control-plane nodes get the certificates, `upload` (kubeadm init --upload-certs) or `copy`.

@@ -80,6 +80,7 @@ fn the_template_has_the_defaults_and_opens_the_lab() {
     expected.kubeconfig.context = true;
     expected.load_balancer.tuning = config::Tuning::Fastest;
     expected.network.egress = true;
+    expected.hypervisor.driver = config::DriverChoice::Fixed(config::Driver::Lxc);
     expected.addons.storage = true;
     expected.addons.load_balancer = true;
     assert_eq!(loaded.spec, expected);

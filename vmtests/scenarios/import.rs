@@ -39,7 +39,7 @@ pub fn a_kind_configuration_becomes_a_lab(workspace: &Workspace) -> Result<Lab> 
     )?;
     // No test reaches outside, or changes the user's kubeconfig.
     let keys = lab
-        .shell("grep -v -e ^apiVersion: -e ^name: cluster.yaml")?
+        .shell("grep -v -e ^apiVersion: -e ^name: -e ^hypervisor: -e driver: cluster.yaml")?
         .replace(": true\n", ": false\n");
     lab.up(&keys)
 }

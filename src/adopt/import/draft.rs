@@ -57,6 +57,7 @@ impl Draft {
             "apiVersion": "regent/v1",
             "name": "demo",
             "kubernetes": version.to_string(),
+            "hypervisor": {"driver": "lxc"},
             "kubeconfig": {"context": true},
             "loadBalancer": {"tuning": "fastest"},
             "network": {"egress": true},
