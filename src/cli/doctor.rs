@@ -13,7 +13,7 @@ use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::ops::{CommandError, doctor};
+use crate::ops::{CommandError, doctor, support};
 
 /// The most predictions of one kind that the table shows.
 const MAX_SHOWN: usize = 10;
@@ -55,10 +55,21 @@ pub struct Doctor {
     /// With `--ssh`: enable IP forwarding where it is off, and print how to undo that
     #[arg(long, requires = "ssh")]
     fix: bool,
+
+    /// Write this host's findings and the logs of the lab and its nodes to a .tar.gz, for a bug report
+    #[arg(long, value_name = "FILE", value_parser = super::args::output, conflicts_with_all = ["cluster", "ssh", "kubeconfig", "context"])]
+    archive: Option<Utf8PathBuf>,
 }
 
 impl Doctor {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
+        if let Some(out) = &self.archive {
+            support::write_archive(&context.session(), out)?;
+            let text = format!(
+                "wrote {out}; keys and tokens are removed, but names and addresses are not\n"
+            );
+            return context.done(&text, &serde_json::json!({ "archive": out }));
+        }
         let findings = if self.cluster || self.which.is_named() {
             let findings = doctor::cluster(&context.session(), self.which.access())?;
             return show_cluster(context, findings);

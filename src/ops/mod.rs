@@ -49,6 +49,7 @@ pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod store_transfer;
+pub(crate) mod support;
 pub(crate) mod twin;
 pub(crate) mod up;
 pub(crate) mod verify;

@@ -1,5 +1,5 @@
-//! Collects logs and state from every reachable node after a run that did not pass. Size and time are bounded, and
-//! secrets are redacted.
+//! Collects logs and state from every reachable node, for a run that did not pass or a support archive. Size and time
+//! are bounded, and secrets are redacted.
 
 use std::time::Duration;
 
@@ -7,6 +7,8 @@ use camino::Utf8Path;
 use regent_clients::etcd::ask_on_node;
 use regent_infra::node::{Node, script_file};
 use regent_infra::site::Site;
+use regent_model::fan_out::on_nodes;
+use regent_model::file::directory;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, NodeRole};
 
@@ -21,29 +23,39 @@ const LARGEST: usize = 4 << 20;
 
 const JOURNAL: &str = "journalctl --no-pager --output=short-precise --lines=5000";
 
-/// Fills `OUT/bundle/` with a directory for each node. An unreachable node gets `silent.txt`.
+/// Returns each node's logs and state, as the text of files named `NODE/FILE`. An unreachable node gets `silent.txt`.
+pub async fn node_diagnostics(site: &Site) -> Vec<(String, String)> {
+    let each = site.plan.nodes.iter().map(async |planned| {
+        let files = files_of(site, planned).await.into_iter();
+        files.map(|(file, text)| (format!("{}/{file}", planned.name), text))
+    });
+    on_nodes(each).await.into_iter().flatten().collect()
+}
+
+async fn files_of(site: &Site, planned: &NodePlan) -> Vec<(&'static str, String)> {
+    let Some(node) = site.node(&planned.name) else {
+        return Vec::new();
+    };
+    let console = site.provider.console(&planned.name).await;
+    let mut files = Vec::from_iter(console.map(|text| ("console.txt", redact(&text))));
+    for (file, script) in commands(planned) {
+        let Some(text) = fetch(node, &script).await else {
+            files.push(("silent.txt", "the node did not respond\n".to_owned()));
+            break;
+        };
+        files.push((file, text));
+    }
+    files
+}
+
+/// Fills `OUT/bundle/` with the [`node_diagnostics`] and etcd's state.
 pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<(), EvidenceError> {
     let bundle = out.join("bundle");
-    let asked = site.plan.nodes.iter().filter_map(|planned| {
-        let node = site.node(&planned.name)?;
-        Some(async {
-            let directory = bundle.join(planned.name.as_str());
-            make_directory(&directory)?;
-            if let Some(console) = site.provider.console(&planned.name).await {
-                write_file(&directory, "console.txt", &redact(&console))?;
-            }
-            for (file, script) in commands(planned) {
-                let Some(text) = fetch(node, &script).await else {
-                    return write_file(&directory, "silent.txt", "the node did not respond\n");
-                };
-                write_file(&directory, file, &text)?;
-            }
-            Ok(())
-        })
-    });
     make_directory(&bundle)?;
-    let done = futures::future::join_all(asked).await;
-    done.into_iter().collect::<Result<(), EvidenceError>>()?;
+    for (file, text) in node_diagnostics(site).await {
+        make_directory(directory(&bundle.join(&file)))?;
+        write_file(&bundle, &file, &text)?;
+    }
     let view = etcd.view().await;
     let members = view.members.iter().map(|(node, status)| {
         let said = status
@@ -104,8 +116,8 @@ fn make_directory(path: &Utf8Path) -> Result<(), EvidenceError> {
 }
 
 /// Redacts likely secrets: bootstrap tokens (`abcdef.0123456789abcdef`), certificate keys (64 hexadecimal digits
-/// without a digest prefix), service account tokens and private keys.
-fn redact(text: &str) -> String {
+/// without a digest prefix), service account tokens, private keys and the logins in URLs.
+pub fn redact(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut key = false;
     for line in text.split_inclusive('\n') {
@@ -115,9 +127,18 @@ fn redact(text: &str) -> String {
             clean.push_str(if key { "" } else { "[private key]\n" });
             continue;
         }
-        redact_line(line, &mut clean);
+        redact_line(&without_logins(line), &mut clean);
     }
     clean
+}
+
+fn without_logins(line: &str) -> String {
+    let parts = line.split("://").enumerate().map(|(index, part)| {
+        let authority = part.split(['/', ' ', '"']).next().unwrap_or_default();
+        let login = authority.rfind('@').filter(|_| index > 0);
+        &part[login.map_or(0, |at| at + 1)..]
+    });
+    Vec::from_iter(parts).join("://")
 }
 
 fn redact_line(line: &str, clean: &mut String) {
@@ -174,5 +195,11 @@ mod tests {
                  Bearer [secret]\n[private key]\nafter\n"
             )
         );
+    }
+
+    #[test]
+    fn a_url_loses_its_login() {
+        let line = "a@b: proxy=http://ada:p@ss@proxy:3128 oci://r/i@sha256 https://c d@e";
+        assert_eq!(redact(line), line.replace("ada:p@ss@", ""));
     }
 }

@@ -84,6 +84,7 @@ pub fn recovery() -> Vec<Journey> {
         journey! { "default", 9 minutes, Independent,
             Fixture(basics::the_default_cluster_comes_up),
             Ci(basics::everyday_commands_see_the_cluster),
+            Ci(basics::a_support_archive_has_logs_but_no_secret),
             Ci(basics::an_issued_kubeconfig_has_its_user_and_lifetime),
             Ci(basics::probe_and_doctor_work_through_a_kubeconfig),
             Long(basics::doctor_examines_and_fixes_machines),

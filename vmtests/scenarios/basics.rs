@@ -46,6 +46,29 @@ pub fn everyday_commands_see_the_cluster(lab: &Lab) -> Result {
     lab.refuses("logs m7", USAGE, &[]).map(drop)
 }
 
+pub fn a_support_archive_has_logs_but_no_secret(lab: &Lab) -> Result {
+    const TOKEN: &str = "abcdef.0123456789abcdef";
+    lab.ssh(
+        "w1",
+        &format!("echo planted {TOKEN} >/var/log/regent/planted.log"),
+    )?;
+    lab.run("doctor --archive support.tar.gz")?;
+    contains_all(
+        lab.shell("tar -tf support.tar.gz")?,
+        &[
+            "host/doctor.json",
+            "lab/events.jsonl",
+            "/lxc/",
+            "nodes/m1/etcd.txt",
+            "nodes/lb1/journal.txt",
+        ],
+    )?;
+    let found = format!(
+        "tar -xOf support.tar.gz | grep -aoF -e 'planted [secret]' -e {TOKEN} -e 'PRIVATE KEY' -e client-key-data"
+    );
+    equal(lab.shell(&found)?, "planted [secret]\n")
+}
+
 pub fn an_issued_kubeconfig_has_its_user_and_lifetime(lab: &Lab) -> Result {
     const CHECK: &str = "
         umask 077
