@@ -1,13 +1,16 @@
-//! How verdicts come out on a quiet host, and beside busy loops.
+//! How `up` and `verify` fare on a quiet host, and on a busy one.
 
 use std::collections::BTreeMap;
 use std::process::Output;
 
 use super::creation::runs;
+use super::{Spread, compare, seconds};
 use crate::harness::prelude::*;
 use crate::harness::regent::{last_line, ssh_line};
 use crate::harness::seed;
 use crate::harness::spinners::Spinners;
+use crate::harness::verdicts::judge;
+use crate::scenarios::released;
 
 /// FIRST-FAIL. Each run is the first of a new cluster, and is not repeated.
 pub fn count_first_verdicts(lab: &Lab) -> Result {
@@ -17,6 +20,60 @@ pub fn count_first_verdicts(lab: &Lab) -> Result {
         let output = lab.output("--json verify")?;
         lab.down().map(|()| output)
     })
+}
+
+/// BUSY-UP. etcd's term counts its elections. The quiet runs and the busy ones take turns.
+pub fn count_elections_beside_another_lab(lab: &Lab) -> Result {
+    const CHURN: &str = "until [ -e enough ]; do regent up || true; regent down; done; rm enough";
+    const TERM: &str = "cd /etc/kubernetes/pki/etcd
+        etcdctl --cacert ca.crt --cert peer.crt --key peer.key endpoint status --write-out json";
+    let other = Lab::second(lab.workspace())?;
+    other.write("")?;
+    // The keys of `init`'s file that matter here. No test reaches outside, or changes the user's kubeconfig.
+    lab.write("loadBalancer: {tuning: fastest}\naddons: {storage: true, loadBalancer: true}\n")?;
+    lab.run_for_hours("store build")?;
+    let term = || -> Result<f64> {
+        lab.run("up")?;
+        let status = last_line(&lab.ssh("m1", TERM)?)?;
+        lab.run("down")?;
+        Ok(status[0]["Status"]["raftTerm"].as_f64().ok_or("no term")?)
+    };
+    let (mut quiet, mut busy) = (Vec::new(), Vec::new());
+    for _ in 0..runs() {
+        quiet.push(term()?);
+        let churn = Background::start(other.command_of("sh", &format!("-euc {}", quote(CHURN)))?)?;
+        let beside = term();
+        other.put("enough", "")?;
+        churn.finish()?;
+        busy.push(beside?);
+    }
+    println!("| median (range) | quiet | beside another lab | ratio |");
+    compare(
+        "etcd's term after `up`",
+        &Spread::of(quiet),
+        &Spread::of(busy),
+    );
+    Ok(())
+}
+
+/// SLOW-START. The released binary creates the lab, so that both can open it. The first turn fills the store.
+pub fn time_verify_beside_the_release(lab: &Lab) -> Result {
+    let released = released::binary("97d9e291")?;
+    lab.write("")?;
+    released::run_released(lab, "97d9e291", "up")?;
+    let mut times: [Vec<f64>; 2] = Default::default();
+    for _ in 0..=runs() {
+        for (binary, times) in [released.as_str(), REGENT].into_iter().zip(&mut times) {
+            lab.is_healthy()?;
+            times.push(seconds(|| {
+                judge(|| lab.command_of(binary, "--json verify"))
+            })?);
+        }
+    }
+    let [before, now] = times.map(|times| Spread::of(times.into_iter().skip(1)));
+    println!("| seconds | `97d9e291` | now | ratio |");
+    compare("verify", &before, &now);
+    Ok(())
 }
 
 /// BUSY-LOOPS. The loops also run during the retries.

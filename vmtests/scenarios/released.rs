@@ -22,7 +22,7 @@ const NODES: [&str; 3] = ["lb1", "m1", "w1"];
 const MARK: &str = "/root/made-by-the-release";
 
 /// Returns the binary of a released commit. It is built from this repository's history, once.
-fn binary(release: &str) -> Result<Utf8PathBuf> {
+pub fn binary(release: &str) -> Result<Utf8PathBuf> {
     const BUILD: &str = r#"
         source=$(mktemp -d -p "$(dirname "$2")")
         trap 'rm -rf "$source"' EXIT
@@ -47,7 +47,7 @@ fn binary(release: &str) -> Result<Utf8PathBuf> {
 }
 
 /// Runs a released regent. Its first `up` may build a node image of its own.
-fn run_released(user: &impl Regent, release: &str, line: &str) -> Result {
+pub fn run_released(user: &impl Regent, release: &str, line: &str) -> Result {
     let output = finish_within(
         user.command_of(binary(release)?.as_str(), line)?,
         Duration::from_secs(3600),
