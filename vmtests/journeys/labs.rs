@@ -57,6 +57,7 @@ pub fn first_steps() -> Vec<Journey> {
         journey! { "first", 4 minutes, Sequential,
             Fixture(first_half_hour::the_file_from_init_comes_up, Containers, SourceBuild),
             Ci(first_half_hour::the_first_verdict_is_a_pass, Failover).alone(),
+            Ci(first_half_hour::etcd_outweighs_the_other_pods),
             Ci(first_half_hour::helm_installs_an_application, Addons, Egress, ImageCache, Access),
             Ci(first_half_hour::a_loaded_image_starts_where_it_was_also_pulled),
             Ci(first_half_hour::the_application_survives_a_masters_power_cut),

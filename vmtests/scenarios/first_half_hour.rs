@@ -123,6 +123,16 @@ pub fn the_first_verdict_is_a_pass(user: &User) -> Result {
     equal(&verdict["subject"]["versions"]["tuning"], "fastest")
 }
 
+/// BUSY-UP. That includes the node that has rebooted in the verification.
+pub fn etcd_outweighs_the_other_pods(user: &User) -> Result {
+    const WEIGHT: &str = r"group=$(grep -om 1 '/kubepods.*\.slice' /proc/$(pgrep --exact etcd)/cgroup)
+        cd /sys/fs/cgroup; cat .$group/cpu.weight || echo $(($(cat cpu$group/cpu.shares) * 100 / 1024))";
+    equal(
+        super::tuning::on_control_plane(&user.host.lab, WEIGHT)?,
+        "1000\n".repeat(3),
+    )
+}
+
 /// The chart has a claim and a LoadBalancer Service, and its image comes from a registry. HOST-PORT: its only pod has port 80 of
 /// its node.
 pub fn helm_installs_an_application(user: &mut User) -> Result {

@@ -120,7 +120,10 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
-        script += &apply_eviction(node);
+        script += &apply_service(node, render::eviction::FILES);
+    }
+    if node.has_member() {
+        script += &apply_service(node, render::etcd_weight::FILES);
     }
     if render::node_clock::runs_on(node) {
         script += &format!(
@@ -148,12 +151,12 @@ fn apply_backup_timer(node: &NodePlan) -> String {
     }
 }
 
-/// The same for the service that evicts dead API servers.
-fn apply_eviction(node: &NodePlan) -> String {
-    let unit = render::eviction::UNIT;
-    match render::eviction::runs_on(node) {
+/// The same for a service, given the paths of its unit and its script.
+fn apply_service(node: &NodePlan, files @ [path, _]: [&str; 2]) -> String {
+    let unit = path.rsplit('/').next().unwrap_or(path);
+    match node.files.iter().any(|file| file.path == path) {
         true => format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n"),
-        false => REMOVE_UNIT.with(render::eviction::FILES),
+        false => REMOVE_UNIT.with(files),
     }
 }
 

@@ -79,6 +79,9 @@ pub(super) fn node_files(
         files.push(file(timer, render::backup::timer(backup)));
     }
     files.extend(render::eviction::files(plan, node));
+    if render::etcd_weight::is_needed(plan, node) {
+        files.extend(render::etcd_weight::files());
+    }
     if plan.image_cache.is_some() && node.joins() {
         files.push(file(image_cache::HOSTS_FILE, image_cache::hosts_file(plan)));
     }

@@ -3,9 +3,6 @@
 use crate::config::Tuning;
 use crate::plan::{NodePlan, NodeRole, Plan, PlannedFile};
 
-/// The service's unit.
-pub const UNIT: &str = "regent-evict.service";
-
 const UNIT_PATH: &str = "/etc/systemd/system/regent-evict.service";
 const SCRIPT_PATH: &str = "/etc/regent/evict-api-servers";
 
@@ -50,11 +47,6 @@ WantedBy=multi-user.target
     [(SCRIPT_PATH, SCRIPT.to_owned()), (UNIT_PATH, unit)]
         .map(file)
         .into()
-}
-
-/// Whether the node has the unit.
-pub fn runs_on(node: &NodePlan) -> bool {
-    node.files.iter().any(|file| file.path == UNIT_PATH)
 }
 
 #[cfg(test)]

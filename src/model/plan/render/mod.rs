@@ -4,6 +4,7 @@ pub mod addons;
 pub mod backup;
 pub mod balancer;
 pub mod cni;
+pub mod etcd_weight;
 pub mod eviction;
 mod files;
 pub mod haproxy;

@@ -13,6 +13,7 @@ use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::node_time;
+use regent_model::plan::render::etcd_weight;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 
 use super::render::STAGING;
@@ -89,6 +90,7 @@ pub(super) async fn with_new_files(
     told?;
     ended?;
     let Err(late) = verdict else {
+        raise_adopted_etcd_weight(site, node).await?;
         return await_serving(site, node).await;
     };
     let state = match await_health(site, node, limit).await {
@@ -137,6 +139,21 @@ async fn hand_over_leadership(
             .await
         {
             tracing::debug!("{} hands over when it stops: {}", node.name, chain(&error));
+        }
+    }
+    Ok(())
+}
+
+/// An adopted node runs no service of regent's, so its etcd keeps the weight only as long as this pod.
+async fn raise_adopted_etcd_weight(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    if node.kind() == NodeKind::Adopted && etcd_weight::is_needed(&site.plan, node) {
+        let raise =
+            session(site, &node.name)?.command(["sh", "-c", etcd_weight::SCRIPT, "sh", "once"]);
+        if raise.output().await?.status != 0 {
+            site.events.warn(format!(
+                "{}: cannot raise etcd's CPU weight, so a busy CPU can cause elections",
+                node.name
+            ));
         }
     }
     Ok(())
