@@ -21,7 +21,7 @@ use super::judge::{integrity_violations, texts, undecided, went_through};
 use super::ledger::{Ledger, WatchReport, ledger, watch};
 use super::operation::{Operation, OperationRecord};
 use super::registers::{RegistersReport, registers};
-use super::run::AROUND;
+use super::run::AFTER_COMMAND;
 use super::sample::Probe;
 use super::verdict::ProbeReport;
 use super::workload_impact::{self, Watches, WorkloadImpact};
@@ -128,7 +128,7 @@ pub async fn probe(
                 let ended = operation.run(events.clone(), interrupt).await;
                 // The command's effects may appear after it exits.
                 tokio::select! {
-                    () = tokio::time::sleep(AROUND) => {}
+                    () = tokio::time::sleep(AFTER_COMMAND) => {}
                     () = interrupt.cancelled() => {}
                 }
                 Some(ended.map_err(VerifyError::Command)?.record)

@@ -102,8 +102,8 @@ pub async fn run_with_checks(
     run.complete(out).await
 }
 
-/// The duration of the load before and after a command.
-pub(super) const AROUND: Duration = Duration::from_secs(10);
+/// The duration of the load after a command.
+pub(super) const AFTER_COMMAND: Duration = Duration::from_secs(10);
 
 /// Runs a command under load and judges its effect on clients, as [`run`] does for a fault. `budget` is the longest
 /// allowed outage; zero means that no request may fail. The command may change the cluster: the final health checks use
@@ -129,7 +129,7 @@ pub async fn during_with_checks(
     out: &Utf8Path,
 ) -> Result<Verdict, VerifyError> {
     let scenario = Scenario {
-        settle: AROUND,
+        settle: AFTER_COMMAND,
         ..operation.scenario()
     };
     make(out)?;

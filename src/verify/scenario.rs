@@ -68,7 +68,7 @@ impl Scenario {
         };
         Self {
             fault,
-            baseline: Duration::from_secs(10),
+            baseline: Duration::from_secs(5),
             hold: Duration::from_secs(hold),
             heal: true,
             settle: Duration::from_secs(5),

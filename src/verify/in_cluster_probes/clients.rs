@@ -97,13 +97,18 @@ impl<'a> Clients<'a> {
         planned.filter(|node| node.joins()).map(|node| &node.name)
     }
 
-    /// Creates the pods, and waits until each gets good responses from every dependency.
-    pub(crate) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
+    /// Gives the image to the nodes that do not boot with it.
+    pub(crate) async fn import_image(&self) -> Result<(), ClientsError> {
         let nodes = self.site.plan.nodes.iter();
         for node in nodes.filter(|node| !node.kind().has_regent_image()) {
             let given = reconcile::give_image(self.site, &node.name, IMAGE).await;
             given.map_err(Box::new)?;
         }
+        Ok(())
+    }
+
+    /// Creates the pods, and waits until each gets good responses from every dependency.
+    pub(crate) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
         let service = api.make_service(self.namespace, service()).await?;
         let clients = clients(&self.site.plan, service, load);
         api.make_daemon_set(self.namespace, clients).await?;

@@ -75,10 +75,17 @@ impl Run<'_> {
         }
         self.api.make_namespace(&self.namespace, OWNER).await?;
         let from = self.api.make_anchor(&self.namespace).await?;
-        // Both kinds of pod start at the same time.
-        let client_go = self.client_go_pods().create(&self.api).await;
-        let clients = Clients::of(self.site, &self.namespace);
-        clients.start(&self.api, self.record.load).await?;
+        let (pods, clients) = (
+            self.client_go_pods(),
+            Clients::of(self.site, &self.namespace),
+        );
+        // A node imports one image at a time. The probe pods then start while the other image is imported.
+        clients.import_image().await?;
+        let (client_go, started) = tokio::join!(
+            pods.create(&self.api),
+            clients.start(&self.api, self.record.load)
+        );
+        started?;
         self.record.inside = clients.nodes().cloned().collect();
         self.await_client_go(client_go).await?;
         if moves_pods {
@@ -230,8 +237,8 @@ mod tests {
             (longest(&scenario, hold, command) - SLACK).as_secs()
         };
         // A lost worker's pods may take a minute to move, or may not exist.
-        assert_eq!(lasts(60, 0), 10 + 600 + 5);
-        assert_eq!(lasts(900, 0), 10 + 900 + 5);
-        assert_eq!(lasts(60, 30), 10 + 600 + 2 * 30 + 5);
+        assert_eq!(lasts(60, 0), 5 + 600 + 5);
+        assert_eq!(lasts(900, 0), 5 + 900 + 5);
+        assert_eq!(lasts(60, 30), 5 + 600 + 2 * 30 + 5);
     }
 }

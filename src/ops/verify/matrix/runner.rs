@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use camino::Utf8Path;
 use jiff::Timestamp;
@@ -18,9 +18,6 @@ use crate::ops::verify::{
 };
 use crate::ops::{self, LockMode, Opened, Session};
 
-/// The shorter load before a fault that follows another. The previous run has just shown that the cluster serves again.
-const BASELINE: Duration = Duration::from_secs(5);
-
 /// The previous run on the same cluster.
 struct PreviousRun {
     /// Its cell, for messages.
@@ -34,7 +31,6 @@ struct PreviousRun {
 impl PreviousRun {
     /// Shortens the next run. A command takes CPU time, so the rate is reused only if both runs or neither have one.
     fn shorten(&self, next: &mut Scenario, has_command: bool) {
-        next.baseline = BASELINE;
         next.rate_hz = self.rate_hz.filter(|_| has_command == self.has_command);
     }
 }
@@ -272,7 +268,7 @@ mod tests {
             };
             let mut next = Scenario::default();
             previous.shorten(&mut next, now);
-            assert_eq!(next.baseline, BASELINE);
+            assert_eq!(next.baseline, std::time::Duration::from_secs(5));
             next.rate_hz
         };
         assert_eq!([kept(false, false), kept(true, true)], [Some(20); 2]);
