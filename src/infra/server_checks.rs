@@ -170,7 +170,7 @@ fn names(machine: &Machine) -> Option<State> {
         doubtful(
             "cannot resolve registry.k8s.io, from which kubeadm pulls its images",
             "check the name servers with `resolvectl status` or in /etc/resolv.conf, or set kubeadm's \
-             `imageRepository` to another registry",
+             `imageRepository` to another registry; a node that regent adds to an adopted cluster can copy its peer's images instead",
         )
     })
 }
