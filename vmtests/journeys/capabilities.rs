@@ -39,7 +39,7 @@ macro_rules! capabilities {
 
 capabilities! {
     "Platforms" {
-        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and manually on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only.";
+        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and manually on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only. Loading `br_netfilter` from a container ran only against a stand-in.";
         Machines, Real, "Virtual machines without Kubernetes", "Emulated.";
         ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No add-ons, image cache, `stop`, snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
         Kvm, Never, "KVM";
