@@ -177,7 +177,8 @@ pub fn the_migrated_cluster_loses_its_etcd_leader(servers: &Servers) -> Result {
     servers.is_healthy()
 }
 
-/// Its keepalived hears no peer and takes the address. Clients that learnt of that would stay with it.
+/// Its keepalived hears no peer and takes the address. Clients must not learn of that while it is cut off, and must
+/// learn who keeps the address afterwards.
 pub fn an_unplugged_standby_draws_no_clients(servers: &Servers) -> Result {
     let holds = |server| {
         servers.on(

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::balancer::Balancer;
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 /// An included file with the line `interface NAME`. Only the node knows that name.
 pub const INTERFACE: &str = "/etc/keepalived/interface.conf";
@@ -17,6 +17,9 @@ pub const INTERFACE: &str = "/etc/keepalived/interface.conf";
 ///   (`track_file`, which systemd writes), and after three failed checks (4 s) if haproxy hangs.
 /// - A single load balancer lists the second one's address as its peer, because keepalived uses multicast without
 ///   peers. Adding the second one then needs only a reload, which does not move the address.
+/// - After a partition two nodes hold the address. The one that yields sends a last advert, so that the other one announces
+///   the address again. It also does so every 10 s, because a client that has missed the move may never ask: a Kubernetes
+///   node forwards its SYN to the holder, whose answer keeps the stale ARP entry alive.
 /// - VRRP version 3 has no authentication. Only unrouted adverts are accepted (RFC 5798, 5.1.1.3). keepalived does not
 ///   enforce that for unicast by default, so any pod could steal the address. A host in the node network could take it
 ///   anyway.
@@ -33,6 +36,11 @@ pub fn config(plan: &Plan, node: &NodePlan) -> String {
     let (state, priority) = match alone {
         true => ("state MASTER", 255),
         false => ("state BACKUP\n    nopreempt", 200 - node.number * apart),
+    };
+    // A fault cannot silence a container node's announcements, which would call its clients back.
+    let refresh = match node.kind() {
+        NodeKind::ServerContainer => "",
+        _ => "    garp_master_refresh 10\n",
     };
     let balancer = Balancer::of(node);
     let interface = balancer.interface;
@@ -55,6 +63,7 @@ vrrp_instance endpoint {{
     virtual_router_id 1
     advert_int 0.2
     garp_master_delay 1
+{refresh}    higher_prio_send_advert true
     unicast_src_ip {address}
     unicast_ttl 255
     unicast_peer {{
