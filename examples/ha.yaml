@@ -134,8 +134,8 @@ hypervisor:
   driver: lxc
   # Without hardware virtualisation, slow the clocks of qemu's nodes, so that several control-plane nodes work.
   # slowdown: 20
-  # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system, or with `qemu` above
-  # qemu:///system or qemu+ssh://root@HOST/system.
+  # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system.
+  # With the driver `qemu`, write qemu:///system or qemu+ssh://root@HOST/system.
   connect: private
 
 # How joining control-plane nodes get the certificates, `upload` (kubeadm init --upload-certs) or `copy`.
