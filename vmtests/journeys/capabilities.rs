@@ -89,7 +89,7 @@ capabilities! {
         EveryFailpoint, Real, "The same at every failpoint";
         Migration, Real, "Migration from one control-plane node to three, under load";
         Scaling, Real, "Recreating nodes for a new setting";
-        Timers, Real, "Changing the timers of a running cluster", "The step allows no failed request, and has not passed: a change that restarts API servers [can fail one](tuning.md#planned-removal-of-a-control-plane-node).";
+        Timers, Real, "Changing the timers of a running cluster", "A restart of the API servers [can fail a request](tuning.md#planned-removal-of-a-control-plane-node) of a client that never resends.";
         Replacement, Real, "`replace`";
         Preflight, Real, "The preflight and the data check";
         UpgradeInPlace, Real, "Upgrades in place", "The upgrade of containerd has only stand-ins.";

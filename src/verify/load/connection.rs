@@ -1,10 +1,12 @@
 //! A single HTTP/1.1 connection over TLS. There is no session resumption, and no pooling or retry unless the caller
 //! [asks for it](Endpoint::keeping).
 
+use std::time::Duration;
+
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -57,6 +59,8 @@ pub struct Answer {
 pub(crate) enum Failure {
     /// The connection was already closed and the request was never sent, so the caller may send it on another one.
     Unsent,
+    /// A server that is shutting down in order did not take the request. The caller may send it again after the delay.
+    Declined(Outcome, Duration),
     /// The request failed with this outcome.
     Outcome(Outcome),
 }
@@ -109,6 +113,10 @@ impl Connection {
             Ok(response) => Ok(response),
             Err(mut error) => Err(match error.take_message() {
                 Some(_) => Failure::Unsent,
+                // Without TLS's `close_notify`, as after a crash or a cut, the end of the stream is an I/O error instead.
+                None if error.error().is_incomplete_message() => {
+                    Failure::Declined(Outcome::Closed, Duration::ZERO)
+                }
                 None => Failure::Outcome(Outcome::Closed),
             }),
         }
@@ -119,14 +127,45 @@ impl Connection {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<Answer, Failure> {
+        read(self.send(request).await?).await
+    }
+
+    /// Like [`Self::exchange`], but the response of a server that is shutting down is [`Failure::Declined`].
+    pub(crate) async fn offer(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, Failure> {
         let response = self.send(request).await?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), MAX_ANSWER)
-            .collect()
-            .await
-            .map_err(|_| Failure::Outcome(Outcome::Closed))?
-            .to_bytes();
-        Ok(Answer { status, body })
+        match shutdown_delay(&response) {
+            Some(delay) => Err(Failure::Declined(
+                Outcome::Status(response.status().as_u16()),
+                delay,
+            )),
+            None => read(response).await,
+        }
+    }
+}
+
+async fn read(response: Response<Incoming>) -> Result<Answer, Failure> {
+    let status = response.status();
+    let body = Limited::new(response.into_body(), MAX_ANSWER)
+        .collect()
+        .await
+        .map_err(|_| Failure::Outcome(Outcome::Closed))?
+        .to_bytes();
+    Ok(Answer { status, body })
+}
+
+/// Returns the delay that an API server asks for while it shuts down (`WithWaitGroup` in `k8s.io/apiserver`). That filter
+/// lets `/readyz` through, which then fails and closes its connection. None for any other response.
+fn shutdown_delay(response: &Response<Incoming>) -> Option<Duration> {
+    let header = |name| response.headers().get(name)?.to_str().ok();
+    match response.status() {
+        StatusCode::SERVICE_UNAVAILABLE => {
+            let seconds: u8 = header(RETRY_AFTER)?.parse().ok()?;
+            Some(Duration::from_secs(seconds.into()))
+        }
+        StatusCode::INTERNAL_SERVER_ERROR => {
+            (header(CONNECTION)? == "close").then_some(Duration::ZERO)
+        }
+        _ => None,
     }
 }
 
@@ -136,7 +175,7 @@ impl Failure {
         match self {
             // Nothing was sent, which is equivalent to a failed connect.
             Self::Unsent => Outcome::Connect,
-            Self::Outcome(outcome) => outcome,
+            Self::Declined(outcome, _) | Self::Outcome(outcome) => outcome,
         }
     }
 }

@@ -1,32 +1,19 @@
-//! The request that each kind of probe sends, and the connection pools that the probes use.
+//! The request that each kind of probe sends.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
-use http_body_util::Full;
-use hyper::body::Bytes;
-use hyper::{Method, Request};
-use rustls::pki_types::CertificateDer;
+use hyper::Method;
 use serde::Deserialize;
 
-use crate::connection::{Answer, Connection, Failure, request};
+use crate::connection::{Answer, Connection, request};
 use crate::endpoint::Endpoint;
+use crate::pool::{Pool, Shown, on_new_connection};
 use crate::sample::Outcome;
-
-/// The number of connections to open per API server: `KEPT` for each of the four pools, and one for a watch.
-pub(crate) const FOR_EACH: usize = 4 * KEPT + 1;
-
-/// The number of connections per API server in each pool (reused connections, reads, writes and registers). Every pool
-/// thus has connections to whichever server the fault hits.
-const KEPT: usize = 2;
 
 /// The path that clients request on a persistent connection. An API server that is shutting down fails `/readyz` to
 /// turn load balancers away, but still serves existing connections, so the `shutdown` check is excluded.
 const SERVES: &str = "/readyz?exclude=shutdown";
-
-/// The certificate of the API server that handles a request. It is set before the response arrives, so that unanswered
-/// requests can be attributed too.
-pub(crate) type Shown = Cell<Option<CertificateDer<'static>>>;
 
 /// The state of the clients, owned by the probes' thread.
 pub(crate) struct Clients {
@@ -112,8 +99,7 @@ impl Clients {
     /// Sends `GET /readyz` on a new connection, with a full handshake.
     pub(crate) async fn new_connection(&self, shown: &Shown) -> Outcome {
         let ready = || request(Method::GET, "/readyz", Vec::new());
-        let (answer, _) = exchange(&self.endpoint, None, ready, shown).await;
-        verdict(answer, 200)
+        verdict(on_new_connection(&self.endpoint, ready, shown).await, 200)
     }
 
     /// Checks readiness on a persistent connection. The pool rotates its connections to keep samples independent: on a
@@ -175,96 +161,5 @@ fn verdict(answer: Result<Answer, Outcome>, expected: u16) -> Outcome {
         Ok(answer) if answer.status.as_u16() == expected => Outcome::Good,
         Ok(answer) => Outcome::Status(answer.status.as_u16()),
         Err(outcome) => outcome,
-    }
-}
-
-/// A round-robin pool of connections: the one that has been idle longest goes next. A hanging request blocks only its
-/// own connection.
-///
-/// A closed connection keeps its slot and is reopened when its turn comes. All silently broken connections are
-/// therefore found within one round. Any further delay would count as an outage of the cluster.
-pub(crate) struct Pool {
-    idle: RefCell<VecDeque<Option<Connection>>>,
-}
-
-impl Pool {
-    /// Takes one pool's share of the open connections, alternating between the servers.
-    pub(crate) fn of(open: &mut BTreeMap<String, Vec<Connection>>) -> Self {
-        let turns = (0..KEPT).flat_map(|_| {
-            let next = open.values_mut().filter_map(Vec::pop);
-            next.collect::<Vec<_>>()
-        });
-        let mut idle: VecDeque<_> = turns.map(Some).collect();
-        idle.resize_with(idle.len().max(KEPT), || None);
-        Self {
-            idle: RefCell::new(idle),
-        }
-    }
-
-    /// Like [`Self::ask`], for callers that do not need to know which server responded.
-    pub(crate) async fn exchange(
-        &self,
-        endpoint: &Endpoint,
-        request: impl Fn() -> Request<Full<Bytes>>,
-    ) -> Result<Answer, Outcome> {
-        self.ask(endpoint, request, &Shown::default()).await
-    }
-
-    async fn ask(
-        &self,
-        endpoint: &Endpoint,
-        request: impl Fn() -> Request<Full<Bytes>>,
-        shown: &Shown,
-    ) -> Result<Answer, Outcome> {
-        let Some(kept) = self.idle.borrow_mut().pop_front() else {
-            return exchange(endpoint, None, request, shown).await.0;
-        };
-        let mut turn = Turn {
-            pool: self,
-            left: None,
-        };
-        let (answer, left) = exchange(endpoint, kept, request, shown).await;
-        turn.left = left;
-        answer
-    }
-}
-
-/// A slot taken from the pool. On drop it returns to the back of the queue, with its connection if that is still
-/// usable. This also happens when the sample times out.
-struct Turn<'a> {
-    pool: &'a Pool,
-    left: Option<Connection>,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        self.pool.idle.borrow_mut().push_back(self.left.take());
-    }
-}
-
-/// Sends a request on `kept`, or on a new connection if `kept` is missing or closed before the request was sent. Also
-/// returns the connection if it can be reused.
-async fn exchange(
-    endpoint: &Endpoint,
-    kept: Option<Connection>,
-    request: impl Fn() -> Request<Full<Bytes>>,
-    shown: &Shown,
-) -> (Result<Answer, Outcome>, Option<Connection>) {
-    if let Some(mut connection) = kept.filter(Connection::alive) {
-        shown.set(connection.certificate.clone());
-        match connection.exchange(request()).await {
-            Ok(answer) => return (Ok(answer), Some(connection)),
-            Err(Failure::Outcome(outcome)) => return (Err(outcome), None),
-            Err(Failure::Unsent) => shown.set(None),
-        }
-    }
-    let mut connection = match Connection::open(endpoint).await {
-        Ok(connection) => connection,
-        Err(outcome) => return (Err(outcome), None),
-    };
-    shown.set(connection.certificate.clone());
-    match connection.exchange(request()).await {
-        Ok(answer) => (Ok(answer), Some(connection)),
-        Err(failure) => (Err(failure.outcome()), None),
     }
 }

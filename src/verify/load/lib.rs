@@ -15,6 +15,7 @@ pub mod forwards;
 pub mod history;
 mod kinds;
 pub mod node_time;
+mod pool;
 mod priority;
 mod rate;
 mod register;

@@ -18,8 +18,9 @@ use crate::clock::{Clock, Moment};
 use crate::connection::{Answer as Reply, request};
 use crate::endpoint::Endpoint;
 use crate::history::{Fate, fate};
-use crate::kinds::{Clients, Object, Pool};
+use crate::kinds::{Clients, Object};
 use crate::node_time;
+use crate::pool::Pool;
 use crate::sample::Outcome;
 
 pub use list::Listing;

@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use rcgen::SanType;
 use regent_testing::authority::Authority;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -41,6 +42,10 @@ pub(crate) enum Mode {
     Gone,
     /// Takes over the address at the first request: earlier connections are closed when they are next used.
     TakesOver,
+    /// Shuts down: answers on earlier connections with 503 and `Retry-After`. Later ones reach another server.
+    Defers,
+    /// Shuts down: closes earlier connections in order when they are next used, perhaps after it has stored a write.
+    HangsUp { stores: bool },
     /// An admission policy denies `ConfigMaps` and pods without an `owner` label.
     RequiresOwner,
 }
@@ -155,15 +160,18 @@ async fn serve(
         connections.spawn(async move {
             let state = modes.clone();
             let work = async move {
-                let Ok(tls) = acceptor.accept(tcp).await else {
+                let Ok(mut tls) = acceptor.accept(tcp).await else {
                     return;
                 };
                 let service = service_fn(|request| {
                     answer(request, number, state.clone(), Arc::clone(&store))
                 });
                 let _ = hyper::server::conn::http1::Builder::new()
-                    .serve_connection(TokioIo::new(tls), service)
+                    .serve_connection(TokioIo::new(&mut tls), service)
                     .await;
+                if matches!(*state.borrow(), Mode::HangsUp { .. }) {
+                    let _ = tls.shutdown().await;
+                }
             };
             tokio::select! {
                 () = work => {}
@@ -190,6 +198,22 @@ async fn answer(
             status(503)
         }
         Mode::TakesOver if connection < early(&store) => return Err("no such connection"),
+        Mode::Defers if connection < early(&store) => {
+            let mut response = status(503);
+            response.headers_mut().insert("retry-after", 1.into());
+            response
+        }
+        Mode::HangsUp { stores } if connection < early(&store) => {
+            let object: Value = serde_json::from_slice(&sent).unwrap_or_default();
+            if stores
+                && object["metadata"]["name"]
+                    .as_str()
+                    .is_some_and(|it| it.starts_with("w-"))
+            {
+                create(&store, object);
+            }
+            return Err("shutting down");
+        }
         Mode::Status(code) => status(code),
         Mode::RequiresOwner if lacks_owner(&sent) => {
             reply(422, json!({"kind": "Status", "message": DENIED}))

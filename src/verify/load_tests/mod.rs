@@ -3,6 +3,7 @@
 mod burst;
 mod fake;
 mod policy;
+mod shutdown;
 
 use std::time::Duration;
 
