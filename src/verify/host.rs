@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock::Moment;
 use crate::spans::Spans;
 
-pub(crate) use cpu::cpu_times;
+pub(crate) use cpu::busy_during;
 pub(crate) use monitor::Monitor;
 
 /// The CPU pressure from which the host counts as stalled.

@@ -191,6 +191,8 @@ struct Run<'a> {
     left: Option<Site>,
     /// Why the client-go probe did not start.
     without_client_go: Option<String>,
+    /// The share of this host's CPU time that was not idle during the baseline.
+    baseline_busy: f64,
 }
 
 impl<'a> Run<'a> {
@@ -228,11 +230,13 @@ impl<'a> Run<'a> {
             boots: left::Boots::new(),
             left: None,
             without_client_go: None,
+            baseline_busy: 0.0,
         })
     }
 
     /// Runs every step up to the final read. Returns the recording and the final data.
     async fn perform(&mut self) -> Result<(Recording, FinalData), VerifyError> {
+        let _priority = self.raise_priority();
         let began = self.step("check");
         self.record.sick = precondition::failing(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
@@ -259,7 +263,8 @@ impl<'a> Run<'a> {
         let probes = self.load(from).await?;
         self.phase(Phase::Baseline);
         let (began, monitor) = (Instant::now(), self.monitor_host());
-        let unhealthy = self.baseline(&probes).await;
+        let (unhealthy, busy) = host::busy_during(self.baseline(&probes)).await;
+        self.baseline_busy = busy;
         self.done("baseline", began);
 
         match unhealthy {

@@ -46,6 +46,7 @@ pub fn with_verdicts() -> Vec<Journey> {
         journey! { "checks", 3 minutes, Sequential,
             Fixture(checks::one_master_and_one_worker_come_up),
             Long(checks::checks_judge_an_application, Checks).alone(),
+            Long(busy_host::a_lab_goes_first_only_during_a_run).alone(),
             Long(busy_host::only_a_void_run_is_repeated).alone(),
         },
     ]

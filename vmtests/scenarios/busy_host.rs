@@ -21,3 +21,18 @@ pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
     }
     Ok(())
 }
+
+/// The containers' CPU weight is ten times the default, which is 1024 on cgroup v1 and 100 on v2.
+pub fn a_lab_goes_first_only_during_a_run(lab: &Lab) -> Result {
+    let weighs = |values: &str| {
+        lab.shell(&format!(
+            "cd /sys/fs/cgroup; grep -qsxE '{values}' cpu/machine/cpu.shares machine/cpu.weight"
+        ))
+    };
+    let verify = Background::start(
+        lab.command("verify --fault packet-loss --percent 5 --target w1 --hold 2")?,
+    )?;
+    eventually(|| weighs("10240|1000"))?;
+    verify.finish()?;
+    weighs("1024|100").map(drop)
+}

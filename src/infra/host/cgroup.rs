@@ -61,7 +61,7 @@ pub(crate) fn tidy() -> io::Result<()> {
 }
 
 /// The path of the `machine` cgroup in each hierarchy, whether it exists or not.
-fn parents() -> io::Result<impl Iterator<Item = Utf8PathBuf>> {
+pub(super) fn parents() -> io::Result<impl Iterator<Item = Utf8PathBuf>> {
     let hierarchies = mounts::all()?.into_iter();
     Ok(hierarchies
         .filter(|mount| matches!(mount.kind.as_str(), "cgroup" | "cgroup2"))

@@ -29,7 +29,7 @@ pub(crate) fn set(domain: &str, ancestor: Option<ProcessId>, weight: usize) -> i
 }
 
 /// The file and the value that give a cgroup this weight. `None` if it has that weight, or no CPU controller.
-fn change(group: &Utf8Path, weight: usize) -> Option<(Utf8PathBuf, String)> {
+pub(super) fn change(group: &Utf8Path, weight: usize) -> Option<(Utf8PathBuf, String)> {
     FILES.into_iter().find_map(|(name, default)| {
         let (file, value) = (group.join(name), (default * weight).to_string());
         (fs::read_to_string(&file).ok()?.trim() != value).then_some((file, value))

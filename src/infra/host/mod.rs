@@ -7,5 +7,6 @@ pub mod directories;
 pub(crate) mod links;
 pub(crate) mod mounts;
 pub mod network;
+pub mod priority;
 pub(crate) mod process;
 pub mod user;

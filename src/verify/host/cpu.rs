@@ -11,7 +11,18 @@ pub(crate) struct CpuTimes {
     stolen: u64,
 }
 
-pub(crate) fn cpu_times() -> Option<CpuTimes> {
+/// Returns the result of `work`, and the share of CPU time that was not idle meanwhile. That is 0 without `/proc/stat`.
+pub(crate) async fn busy_during<T>(work: impl Future<Output = T>) -> (T, f64) {
+    let before = cpu_times();
+    let result = work.await;
+    let times = before.zip(cpu_times());
+    (
+        result,
+        times.map_or(0.0, |(before, after)| before.busy_until(after)),
+    )
+}
+
+pub(super) fn cpu_times() -> Option<CpuTimes> {
     parse(&std::fs::read_to_string("/proc/stat").ok()?)
 }
 

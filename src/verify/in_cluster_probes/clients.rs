@@ -131,9 +131,22 @@ impl<'a> Clients<'a> {
     async fn served(&self, node: &NodeName, shown: &str) -> Result<(), ClientsError> {
         let mut last = "no output yet".to_owned();
         let good = async {
-            while let Err(missing) = self.answered(node, shown).await {
-                last = missing;
-                node_time::sleep(Duration::from_millis(300)).await;
+            loop {
+                let log = self
+                    .log(node, shown)
+                    .await
+                    .map_err(|error| error.to_string());
+                // A pod needs over a second from its first line, and polling takes CPU time from its start.
+                let pause_ms = if log.as_ref().is_ok_and(String::is_empty) {
+                    1000
+                } else {
+                    300
+                };
+                match log.and_then(|log| settled(&log, node)) {
+                    Ok(()) => break,
+                    Err(missing) => last = missing,
+                }
+                node_time::sleep(Duration::from_millis(pause_ms)).await;
             }
         };
         let waited = node_time::timeout(START_TIMEOUT, good).await;
@@ -141,12 +154,6 @@ impl<'a> Clients<'a> {
             node: node.clone(),
             last,
         })
-    }
-
-    /// Checks that a pod's latest responses are good.
-    async fn answered(&self, node: &NodeName, shown: &str) -> Result<(), String> {
-        let log = self.log(node, shown).await;
-        settled(&log.map_err(|error| error.to_string())?, node)
     }
 
     /// Reads the requests of all pods except those on the nodes in `hit`. Also returns an error for each unreadable

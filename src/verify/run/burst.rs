@@ -11,12 +11,16 @@ use crate::subject::is_emulated;
 /// The longest burst. A longer outage is measured at the regular rate, which spares a host that is already busy.
 const LONGEST_BURST: Duration = Duration::from_secs(15);
 
+/// The CPU use under the regular load above which a burst would itself make API servers fail their health checks.
+const MAX_BUSY: f64 = 0.95;
+
 impl Run<'_> {
     /// Starts the burst, or starts it again. Returns false if the run has none: a command has no single moment, and
-    /// emulated CPUs in real time could not bear it.
+    /// neither a saturated host nor emulated CPUs in real time could bear it.
     pub(super) fn sample_densely(&self, probes: &Probes) -> bool {
         let is_too_slow = is_emulated(&self.record.subject) && !self.site.plan.is_slowed();
-        if !self.scenario.dense || self.operation.is_some() || is_too_slow {
+        let is_too_busy = self.baseline_busy > MAX_BUSY;
+        if !self.scenario.dense || self.operation.is_some() || is_too_slow || is_too_busy {
             return false;
         }
         // The burst must be over before a healed node boots.

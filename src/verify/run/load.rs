@@ -5,7 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use regent_infra::provider::ProviderError;
+use regent_infra::host::priority::Priority;
+use regent_infra::provider::{Capabilities, ProviderError};
 use regent_infra::site::Site;
 use regent_load::{Order, Probes, ProbesError, Server};
 use regent_model::config::{Connect, Endpoint};
@@ -49,6 +50,13 @@ impl Run<'_> {
             ));
             self.record.load.rate_hz = rate_hz;
         }
+    }
+
+    /// Lets a private lab's containers go before this host's other work. A command would inherit that, so its run does not.
+    pub(super) fn raise_priority(&self) -> Option<Priority> {
+        let plan = &self.site.plan;
+        let is_own = plan.connect == Connect::Private && Capabilities::of(plan).local_containers;
+        (is_own && self.operation.or(self.during).is_none()).then(Priority::raise)
     }
 
     /// Starts measuring this host. Without that, the run is judged as one of an earlier release.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::host::cpu_times;
+use crate::host::busy_during;
 
 /// The length of the CPU measurement. A burst of activity in it only lowers the rate.
 const CPU_SAMPLE: Duration = Duration::from_secs(1);
@@ -21,11 +21,7 @@ const GROWTH_FACTOR: f64 = 2.2;
 /// Returns the request rate that this host can sustain, and its CPU use without load. `may_grow` says whether a command
 /// may make a control plane of one node highly available.
 pub(super) async fn measure(may_grow: bool) -> (u32, f64) {
-    let before = cpu_times();
-    tokio::time::sleep(CPU_SAMPLE).await;
-    // Without `/proc/stat`, use the default load.
-    let taken = before.zip(cpu_times());
-    let busy = taken.map_or(0.0, |(before, after)| before.busy_until(after));
+    let ((), busy) = busy_during(tokio::time::sleep(CPU_SAMPLE)).await;
     (rate_hz(busy, may_grow), busy)
 }
 
