@@ -161,6 +161,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         }
         return Ok(Outcome::Preview(steps));
     }
+    host::require_services(&plan)?;
     let accepted = UpOptions {
         lost,
         removed_apis: options.accept_removed_apis,

@@ -134,7 +134,7 @@ fn examine_with(state: &Utf8Path, store: &Utf8Path, space: (u64, &str)) -> Vec<F
         "network",
         "libvirt-daemon-driver-lxc",
     ));
-    findings.extend([for_services(), for_egress(false)]);
+    findings.extend([for_services(false), for_egress(false)]);
     findings.extend([virtual_machines(state), go(), memory()]);
     findings.push(overlay(state));
     findings.push(disk("disk of the state", state, space));
@@ -158,16 +158,23 @@ pub fn for_machines() -> Vec<Finding> {
 }
 
 /// Checks what Services need on container nodes. In a container, only loading the module shows that the kernel has it.
-pub fn for_services() -> Finding {
+/// That changes the host, so it happens only if the caller `may_load` it.
+pub fn for_services(may_load: bool) -> Finding {
+    const REMEDY: &str = "as root, and outside any container: modprobe br_netfilter";
     let sysctl = Utf8Path::new("/proc/sys");
     let state = if bridge_filter::is_loaded(sysctl) || bridge_filter::is_installed() {
         fine("the kernel can filter bridged traffic")
+    } else if !may_load {
+        doubtful(
+            "the kernel module br_netfilter is not loaded; `up` stops unless the kernel loads it on request",
+            REMEDY,
+        )
     } else if bridge_filter::load(sysctl) {
         fine(bridge_filter::LOADED)
     } else {
         missing(
             "cannot load the kernel module br_netfilter, without which pods have no DNS",
-            "as root, and outside any container: modprobe br_netfilter",
+            REMEDY,
         )
     };
     finding("br_netfilter", state)

@@ -34,6 +34,13 @@ pub(super) fn check(session: &Session, plan: &Plan, is_new: bool) -> Result<(), 
     Ok(())
 }
 
+/// Makes sure that container nodes can have Services. That may load a kernel module, so a dry run leaves it out.
+pub(super) fn require_services(plan: &Plan) -> Result<(), UpError> {
+    let has_containers = Capabilities::of(plan).local_containers;
+    let finding = has_containers.then(|| host_checks::for_services(true));
+    require(Vec::from_iter(finding), HostSetup::Labs)
+}
+
 /// Reports a mounted directory that `regent down` would delete with its lab.
 fn mount_in_a_lab(session: &Session, plan: &Plan) -> Option<Finding> {
     let paths = session.paths(&plan.cluster);
@@ -62,9 +69,6 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
     }
     if plan.connect == Connect::Private {
         require(host_checks::for_labs(), HostSetup::Labs)?;
-    }
-    if capabilities.local_containers {
-        require(vec![host_checks::for_services()], HostSetup::Labs)?;
     }
     if plan.network.egress {
         require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
