@@ -77,6 +77,9 @@ pub(crate) enum UpError {
         remedy: String,
         setup: HostSetup,
     },
+    /// `driver: auto` chose virtual machines for a new lab, and one did not boot.
+    #[error("{0}")]
+    NoBoot(Box<ReconcileError>),
     /// An upgrade failed, and `regent rollback` can return to `previous`.
     #[error("{error}")]
     DuringUpgrade {
@@ -181,12 +184,18 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         true => apply(session, &paths, plan, consent, backup, left),
         false => conversions.run(session, &paths, consent, backup, left),
     };
-    let outcome = outcome.map_err(|error| match rollback_version(&paths) {
-        Some(previous) => {
+    let is_first_choice = is_new && !on_servers && file.choice == DriverChoice::Auto;
+    let outcome = outcome.map_err(|error| match (error, rollback_version(&paths)) {
+        (CommandError::Reconcile(error), _)
+            if is_first_choice && matches!(*error, ReconcileError::Boot { .. }) =>
+        {
+            UpError::NoBoot(error).into()
+        }
+        (error, Some(previous)) => {
             let error = Box::new(error);
             UpError::DuringUpgrade { error, previous }.into()
         }
-        None => error,
+        (error, None) => error,
     })?;
     Lab::converts(&paths, None)?;
     ops::store::finish_building(session);

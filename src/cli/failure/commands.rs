@@ -119,6 +119,8 @@ impl From<UpError> for Failure {
                 HostSetup::VirtualMachines => "in regent's source directory, `sudo REGENT_QEMU=1 ./setup` installs everything that VMs need",
                 HostSetup::StateDirectory => "run `regent doctor` to check this host",
             }),
+            UpError::NoBoot(error) => Self::from(*error)
+                .hint("if virtual machines do not boot on this host, use containers: run `regent down`, and set `hypervisor.driver` to `lxc`"),
             UpError::DuringUpgrade { error, previous } => Self::from(*error).hint(format!(
                 "nodes at Kubernetes {previous} keep serving; run `regent rollback` to return to that version"
             )),

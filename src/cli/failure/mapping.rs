@@ -312,8 +312,7 @@ impl From<ReconcileError> for Failure {
             ReconcileError::Archive { .. } => Self::operation(error)
                 .hint("restore the archive or name another one in cluster.yaml, then run `regent up`"),
             ReconcileError::Boot { .. } => Self::operation(error)
-                .hint("the full console output is in nodes/NODE/console.log in the lab's directory, or on a remote host in /var/lib/regent/volumes")
-                .hint("if virtual machines do not boot on this host, use containers: run `regent down`, and set `hypervisor.driver` to `lxc`"),
+                .hint("the full console output is in nodes/NODE/console.log in the lab's directory, or on a remote host in /var/lib/regent/volumes"),
             ReconcileError::Provider(error) => error.into(),
             ReconcileError::Image(error) => (*error).into(),
             ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key == KUBERNETES) => {
