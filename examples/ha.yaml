@@ -134,6 +134,8 @@ hypervisor:
   driver: lxc
   # Without hardware virtualisation, slow the clocks of qemu's nodes, so that several control-plane nodes work.
   # slowdown: 20
+  # The size of each virtual machine's sparse disk.
+  # disk: 40GiB
   # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system.
   # With the driver `qemu`, write qemu:///system or qemu+ssh://root@HOST/system.
   connect: private

@@ -40,12 +40,15 @@ pub fn server_faults_work_on_a_vm(image: &NodeImage) -> Result {
 }
 
 /// One virtual machine boots its own kernel with its planned identity, and keeps synced data through a power cut.
+/// VM-DISK: its file system fills the default disk.
 pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let node = &plan.nodes[0];
     let running = Running::start(state.path(), &plan, image)?;
     running.boot(node)?;
     running.run(node, "systemctl is-system-running --wait")?;
+    let size = running.run(node, "df --block-size=1G --output=size / | tail -n 1")?;
+    expect(size.trim() == "40", format!("40 GiB, not {size}"))?;
     let write = "echo kept >/etc/proof; sync; echo gone >/run/proof; uname -r";
     let kernel = running.run(node, write)?;
     let host_kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;

@@ -11,6 +11,7 @@ mod capacity;
 mod checks;
 mod choice;
 mod diagnostic;
+pub(crate) mod disk;
 mod dual_stack;
 mod existing_machines;
 mod external_etcd;

@@ -88,6 +88,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         certificates,
         driver,
         slowdown,
+        disk_mib: _,
         connect,
         network,
         nodes,
@@ -172,7 +173,13 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.compare("hypervisor.driver", driver, &wanted.driver, never);
     found.compare("hypervisor.slowdown", slowdown, &wanted.slowdown, never);
     found.compare("hypervisor.connect", connect, &wanted.connect, never);
-    // The mode affects only nodes that join later.
+    // These two affect only nodes that are created later.
+    found.compare(
+        "hypervisor.disk",
+        &now.disk_size(),
+        &wanted.disk_size(),
+        Reach::Up,
+    );
     found.compare(
         "certificates",
         certificates,

@@ -14,8 +14,8 @@ use super::identifiers::{MacAddress, Uuid};
 use crate::config::layout::{DNS_DOMAIN, ETCD_PORT};
 use crate::config::{
     BinaryCache, Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint,
-    ExtraArgs, KubernetesVersion, Limit, PackageSource, Period, PodFailover, PodNetwork, Recipient,
-    Registries, SecretsCipher, SourceSettings, Tuning, UpgradeStrategy,
+    ExtraArgs, KubernetesVersion, Limit, Memory, PackageSource, Period, PodFailover, PodNetwork,
+    Recipient, Registries, SecretsCipher, SourceSettings, Tuning, UpgradeStrategy,
 };
 use crate::name::{ClusterName, NodeName};
 
@@ -59,6 +59,9 @@ pub struct Plan {
         skip_serializing_if = "crate::config::slowdown::is_real_time"
     )]
     pub slowdown: u8,
+    /// The size of a new virtual machine's disk, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_mib: Option<u64>,
     /// The libvirt daemon, or servers.
     pub connect: Connect,
     /// The nodes' network.
@@ -186,6 +189,13 @@ impl Plan {
     #[doc(hidden)]
     pub fn is_slowed(&self) -> bool {
         self.slowdown > 1
+    }
+
+    /// The size of a new virtual machine's disk.
+    #[doc(hidden)]
+    pub fn disk_size(&self) -> Memory {
+        self.disk_mib
+            .map_or(crate::config::disk::DEFAULT, Memory::mib)
     }
 
     /// The lifetime of a bootstrap token: 30 minutes of the nodes' time. It expires by the date, which is never slowed.

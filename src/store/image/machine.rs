@@ -124,8 +124,8 @@ struct Disk {
     recipe: NodeRecipe,
 }
 
-/// The size of the sparse disk, in bytes. The root file system and images take 1.1 GB, and a lab node writes less than
-/// that.
+/// The size of the sparse disk, in bytes. The root file system and images take 1.1 GB. A node's overlay is larger, and
+/// its file system grows at the first boot.
 const SIZE: u64 = 6 << 30;
 
 /// The arguments of mke2fs. The UUID and directory hash seed are fixed to `regent node disk` for reproducibility. The

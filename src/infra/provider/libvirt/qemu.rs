@@ -7,6 +7,7 @@ use std::fs;
 use std::sync::OnceLock;
 
 use camino::Utf8Path;
+use regent_model::config::Memory;
 use regent_model::file::write_whole;
 use regent_model::name::{LabId, NodeName};
 use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles};
@@ -47,7 +48,7 @@ impl Driver for Qemu {
         } = image(node, &boot)?;
         write_credentials(&directory.join("credentials"), node, media)?;
         create_once(&node.name, &directory.join(render::DISK), |partial| {
-            make_overlay(place, &node.name, disk, partial)
+            make_overlay(place, &node.name, disk, partial, plan.disk_size())
         })?;
         let accelerator = match self.accelerator.get() {
             Some(accelerator) => *accelerator,
@@ -171,6 +172,7 @@ fn make_overlay(
     node: &NodeName,
     disk: &Utf8Path,
     overlay: &Utf8Path,
+    size: Memory,
 ) -> Result<()> {
     // The overlay stores its backing file's path, so that path must be valid where QEMU runs.
     let (below, directory) = (place.host(disk), place.node(node));
@@ -181,7 +183,8 @@ fn make_overlay(
         place
             .command("qemu-img")
             .args(arguments)
-            .args([&below, &overlay]),
+            .args([&below, &overlay])
+            .arg(size.0.to_string()),
     )
 }
 

@@ -72,7 +72,7 @@ impl Driver for RemoteQemu {
         *known = Some(accelerator);
 
         let own = |name| volume::of_domain(&node.domain, name);
-        pool.ensure_overlay(&own(render::DISK), &image.disk, &there.disk)?;
+        pool.ensure_overlay(&own(render::DISK), plan.disk_size(), &there.disk)?;
         for (name, content) in identity::credentials(node, media) {
             pool.write_secret(&own(name), &content)?;
         }

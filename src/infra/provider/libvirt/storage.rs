@@ -5,6 +5,7 @@ use std::fs::File;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Memory;
 use regent_model::event::Event;
 use regent_model::name::ClusterName;
 use regent_model::plan::render::libvirt::volume;
@@ -121,17 +122,11 @@ impl<'a> Pool<'a> {
     }
 
     /// Creates a node's overlay of an image. An existing overlay keeps its data.
-    pub(super) fn ensure_overlay(
-        &self,
-        name: &str,
-        image: &Utf8Path,
-        below: &Utf8Path,
-    ) -> Result<()> {
+    pub(super) fn ensure_overlay(&self, name: &str, size: Memory, below: &Utf8Path) -> Result<()> {
         if self.volume(name)?.is_some() {
             return Ok(());
         }
-        let size = std::fs::metadata(image).map_err(ProviderError::io(&name, "reading", image))?;
-        let document = written(volume::overlay_volume(name, size.len(), below))?;
+        let document = written(volume::overlay_volume(name, size.0, below))?;
         self.create(name, &document).map(drop)
     }
 

@@ -106,6 +106,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         certificates: spec.certificates,
         driver,
         slowdown: spec.hypervisor.slowdown,
+        disk_mib: spec.hypervisor.disk.map(|size| size.0 >> 20),
         connect: spec.connect(),
         network,
         nodes,

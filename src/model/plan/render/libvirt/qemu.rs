@@ -100,6 +100,8 @@ pub fn qemu_domain(
         }
         false => (machine.accelerator, machine.accelerator.kernel_arguments()),
     };
+    // The node's disk is larger than the image's file system.
+    let arguments = format!("{arguments} systemd.wants=systemd-growfs-root.service");
     let entries = CREDENTIALS
         .iter()
         .zip(&files.credentials)
