@@ -22,7 +22,7 @@ kubeconfig:
 # Ports on 127.0.0.1 that lead to Services or node ports.
 # ports: [{hostPort: 8081, service: default/web}, {hostPort: 8082, nodePort: 30080}]
 
-# Directories of the host that the nodes see, for hostPath volumes. Only containers can have them.
+# Directories of the host that the nodes see, for hostPath volumes.
 # mounts: [./src:/src]
 
 addons:

@@ -71,7 +71,7 @@ capabilities! {
         Load, Real, "`regent load`", "From archives, a registry and root's Podman. Not on servers.";
         Docker, StandIn, "`regent load` from Docker, and as the user who called `sudo`", "A script.";
         Access, Real, "The kubeconfig context and ports", "A watch through them was not tried across the loss of a control-plane node.";
-        Mounts, Real, "Mounts";
+        Mounts, Real, "Mounts", "On virtual machines, only without Kubernetes.";
         StopAndStart, Real, "`stop` and `start`";
         HostReboot, StandIn, "A reboot of the lab's host", "The lab is killed, and its state in `/run` cleared.";
         Snapshots, Real, "Snapshots";

@@ -10,11 +10,11 @@ use regent::infra::lab::{Lab, LabPaths, Snapshot};
 use regent::infra::provider::{DomainState, Fault, ProviderError};
 use regent::infra::site::Site;
 use regent::ops;
-use regent::plan::Plan;
+use regent::plan::{Mount, Plan};
 use regent::store::image::NodeImage;
 
 use crate::harness::bare_lab::{Running, planned_machines};
-use crate::harness::check::{Result, eventually, expect};
+use crate::harness::check::{Result, contains, equal, eventually, expect};
 use crate::harness::state::State;
 use crate::harness::store;
 use crate::harness::workspace::Workspace;
@@ -61,6 +61,35 @@ pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Result {
     expect(kept == format!("{}\nkept\n-\n", node.name), kept)?;
     drop(running);
     state.down(&plan)?;
+    state.nothing_is_left()
+}
+
+/// VM-MOUNTS. The host enforces `readOnly`, and keeps its files when the node goes. VM-DISK: all images are pinned.
+pub fn a_vm_shares_directories_of_the_host(image: &NodeImage) -> Result {
+    const FORCE: &str = "mount -o remount,bind,rw /config; touch /config/new 2>&1 || true";
+    const UNPINNED: &str = "systemctl start containerd
+        ctr --namespace k8s.io images list | grep -v pinned=pinned | cut -d ' ' -f 1";
+    let (state, host) = (State::new()?, tempfile::tempdir()?);
+    let host = camino::Utf8Path::from_path(host.path()).ok_or("not UTF-8")?;
+    let mut plan = planned_machines("theta", 1)?;
+    let mount = |node_path: &str, read_only| Mount {
+        host_path: host.into(),
+        node_path: node_path.into(),
+        read_only,
+    };
+    plan.nodes[1].mounts = vec![mount("/config", true), mount("/srv/my data", false)];
+    let (node, running) = (&plan.nodes[1], Running::start(state.path(), &plan, image)?);
+    running.boot(node)?;
+    running.run(node, "echo kept >'/srv/my data/proof'")?;
+    contains(running.run(node, FORCE)?, "Read-only file system")?;
+    equal(running.run(node, UNPINNED)?, "REF\n")?;
+    running.inject(node, Fault::PowerCut)?;
+    running.heal(node)?;
+    equal(running.run(node, "cat /config/proof")?, "kept\n")?;
+    running.on(running.provider.remove_node(&node.name, false))?;
+    drop(running);
+    state.down(&plan)?;
+    equal(std::fs::read_to_string(host.join("proof"))?, "kept\n")?;
     state.nothing_is_left()
 }
 

@@ -4,6 +4,7 @@ mod environment;
 mod examine;
 mod facts;
 mod guest;
+mod virtiofs;
 
 pub use environment::set_umask;
 pub use environment::{PROXIES, callers_umask, restore_umask};
@@ -14,3 +15,4 @@ pub use examine::{
 };
 pub(crate) use guest::BOOT_MARKER;
 pub use guest::{Guests, TRIAL, accelerator, emulation_doubt, guests, try_guest};
+pub use virtiofs::for_machine_mounts;

@@ -9,7 +9,7 @@ use super::reader::Positions;
 use super::rule::{Rule, nested, switch};
 use super::section::{Key, section};
 use super::yaml::Value;
-use super::{ClusterSpec, Connect, Driver, DriverChoice, DriverDecision};
+use super::{ClusterSpec, Connect, Driver, DriverDecision};
 
 const KEY: &str = "mounts";
 
@@ -92,7 +92,7 @@ impl ClusterSpec {
     pub fn driver_for_mounts(&self) -> Option<DriverDecision> {
         (!self.mounts.is_empty()).then(|| DriverDecision {
             driver: Driver::Lxc,
-            reason: "only containers can have `mounts`".to_owned(),
+            reason: "only containers can change their `mounts`".to_owned(),
         })
     }
 }
@@ -210,17 +210,13 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
 }
 
 fn unsupported(spec: &ClusterSpec) -> Option<ValueError> {
-    let (message, hint) = match (spec.connect(), spec.hypervisor.driver) {
-        (Connect::Private, DriverChoice::Fixed(Driver::Qemu)) => (
-            "virtual machines cannot mount directories of the host",
-            "write `hypervisor: {driver: lxc}`, or remove `mounts`",
-        ),
-        (Connect::Private, _) => return None,
-        (Connect::Machines, _) => (
+    let (message, hint) = match spec.connect() {
+        Connect::Private => return None,
+        Connect::Machines => (
             "nodes on servers cannot mount directories of this host",
             "remove `mounts`",
         ),
-        (Connect::Uri(_) | Connect::Remote(_), _) => (
+        Connect::Uri(_) | Connect::Remote(_) => (
             "only a private lab has a mount namespace for directories of the host",
             "remove `hypervisor.connect` or `mounts`",
         ),
@@ -304,10 +300,6 @@ mod tests {
             (
                 "mounts: [a:/a/b, c:/a-c, b:/a]",
                 "`/a` and `/a/b` overlap on m1",
-            ),
-            (
-                "mounts: [a:/a]\nhypervisor: {driver: qemu}",
-                "virtual machines cannot",
             ),
             (
                 "mounts: [a:/a]\nhypervisor: {connect: 'lxc:///system'}",

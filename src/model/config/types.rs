@@ -132,8 +132,8 @@ section! {
         /// instead of building it, if the lock file has its hashes.
         caches "caches": Vec<BinaryCache> = Vec::new(), caches(), omit "Vec::is_empty";
         /// Directories of the host that the nodes of a private lab see, for `hostPath` volumes. Each is
-        /// `HOST-PATH:NODE-PATH[:ro]`, or a map with the keys of a mount. Only containers can have them. A change
-        /// recreates no node.
+        /// `HOST-PATH:NODE-PATH[:ro]`, or a map with the keys of a mount. A change recreates no container, and
+        /// is refused for virtual machines.
         mounts "mounts": Vec<MountSpec> = Vec::new(), mounts(), omit "Vec::is_empty";
         /// Encrypted backups of etcd and the cluster's keys.
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";

@@ -89,4 +89,13 @@ mod tests {
         let mounts: Vec<_> = mounts.map(Mount::to_string).collect();
         assert_eq!(mounts, ["/home/src:/src:ro"]);
     }
+
+    #[test]
+    fn a_virtual_machine_keeps_its_mounts() {
+        let mut plans = [with_mount(&["w1"]), with_mount(&["w2"])];
+        for plan in &mut plans {
+            plan.driver = crate::config::Driver::Qemu;
+        }
+        assert_eq!(difference(&plans[0], &plans[1])[0].reach, Reach::Never);
+    }
 }

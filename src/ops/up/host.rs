@@ -74,7 +74,10 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
         require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
     }
     if capabilities.own_kernel {
-        require(host_checks::for_machines(), HostSetup::VirtualMachines)?;
+        let has_mounts = plan.nodes.iter().any(|node| !node.mounts.is_empty());
+        let mut findings = host_checks::for_machines();
+        findings.extend(has_mounts.then(host_checks::for_machine_mounts));
+        require(findings, HostSetup::VirtualMachines)?;
     }
     Ok(())
 }

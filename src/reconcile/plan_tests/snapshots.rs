@@ -170,6 +170,20 @@ fn virtual_machines_ignore_other_preflight_errors() {
     );
 }
 
+/// VM-MOUNTS.
+#[test]
+fn a_virtual_machine_gets_its_mounts_through_one_share() {
+    let text = "apiVersion: regent/v1\nname: demo\nhypervisor: {driver: qemu}\nmounts: [/src:/src, '/data:/my data:ro']";
+    let loaded = regent_model::config::load(text, "cluster.yaml", &Default::default()).unwrap();
+    let plan = derive::plan(&loaded.spec, Driver::Qemu, ReferencedFiles::default());
+    let mut files = files_of(&plan).into_iter();
+    let (_, domain) = files
+        .find(|(path, _)| path.starts_with("libvirt") && path.as_str().contains("w1"))
+        .unwrap();
+    let fstab = regent_model::plan::render::libvirt::share::fstab(plan.workers().next().unwrap());
+    compare("qemu-mounts", &format!("{domain}\n{fstab}"));
+}
+
 /// The files are rendered for a host with KVM, which a slowed machine does not use.
 #[test]
 fn slowed_machines_are_emulated_and_keep_their_date() {

@@ -1,7 +1,8 @@
-//! Mounts directories of the host into containers. Everything here blocks.
+//! Mounts directories of the host into nodes. Everything here blocks.
 //!
 //! A directory is mounted below the node's root in the lab's mount namespace. libvirt binds that root recursively, so
-//! the node has the directory from the first instant of every boot. A running node gets a clone of the mount.
+//! the node has the directory from the first instant of every boot. A running node gets a clone of the mount. For a
+//! virtual machine, that root holds nothing else, and virtiofsd shares it.
 //!
 //! The host's own mount namespace never has these mounts. Whatever deletes or copies a node's directory there finds
 //! only empty mount points.
@@ -11,6 +12,8 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::Driver;
+use regent_model::plan::render::libvirt::share;
 use regent_model::plan::{Mount, NodePlan};
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags, fstat, fstatvfs, mkdirat, open, openat};
 use rustix::io::Errno;
@@ -33,7 +36,7 @@ impl Inner {
         let Some(holder) = self.place.holder else {
             return Ok(false);
         };
-        let root = self.place.node(&node.name).join("root");
+        let root = self.place.node(&node.name).join(share::DIRECTORY);
         let failed = |doing: &'static str, path: &Utf8Path| {
             let path = path.to_owned();
             move |error: io::Error| ProviderError::io(&node.name, doing, &path)(error)
@@ -43,7 +46,16 @@ impl Inner {
         let below = points.iter().filter_map(|it| it.strip_prefix(&root).ok());
         let below = below.filter(|path| !path.as_str().is_empty());
         let present: Vec<_> = below.map(|path| Utf8Path::new("/").join(path)).collect();
-        if !points.contains(&root) || (present.is_empty() && node.mounts.is_empty()) {
+        let has_root = match self.plan.driver {
+            Driver::Lxc => points.contains(&root),
+            Driver::Qemu => self
+                .place
+                .paths
+                .node(&node.name)
+                .join(share::DIRECTORY)
+                .exists(),
+        };
+        if !has_root || (present.is_empty() && node.mounts.is_empty()) {
             return Ok(false);
         }
         let init = self.driver.find(&self.place, &node.domain)?;

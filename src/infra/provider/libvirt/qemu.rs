@@ -10,7 +10,7 @@ use camino::Utf8Path;
 use regent_model::config::Memory;
 use regent_model::file::write_whole;
 use regent_model::name::{LabId, NodeName};
-use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles};
+use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles, share};
 use regent_model::plan::{NodePlan, Plan};
 use regent_store::image::MachineImage;
 
@@ -47,6 +47,9 @@ impl Driver for Qemu {
             disk,
         } = image(node, &boot)?;
         write_credentials(&directory.join("credentials"), node, media)?;
+        if !node.mounts.is_empty() {
+            make_directory(&node.name, &directory.join(share::DIRECTORY), 0o755)?;
+        }
         create_once(&node.name, &directory.join(render::DISK), |partial| {
             make_overlay(place, &node.name, disk, partial, plan.disk_size())
         })?;
@@ -158,7 +161,9 @@ pub(super) fn names(arguments: &[String], domain: &str) -> bool {
 /// Writes the VM's systemd credentials. They include the host key, so only root may read them.
 fn write_credentials(directory: &Utf8Path, node: &NodePlan, media: &NodeMedia) -> Result<()> {
     make_directory(&node.name, directory, 0o700)?;
-    for (name, content) in identity::credentials(node, media) {
+    let fstab =
+        (!node.mounts.is_empty()).then(|| (share::CREDENTIAL, share::fstab(node).into_bytes()));
+    for (name, content) in identity::credentials(node, media).into_iter().chain(fstab) {
         let file = directory.join(name);
         write_whole(&file, &content, 0o600)
             .map_err(ProviderError::io(&node.name, "writing", &file))?;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use camino::Utf8Path;
 
 use super::{Changes, MOUNTS, Reach, or_none};
+use crate::config::Driver;
 use crate::plan::Plan;
 
 impl Changes {
@@ -13,9 +14,14 @@ impl Changes {
         let nodes = now.nodes.iter().chain(&wanted.nodes);
         let mounts = nodes.flat_map(|node| &node.mounts);
         let paths: BTreeSet<_> = mounts.map(|mount| &mount.node_path).collect();
+        let reach = match now.driver {
+            Driver::Lxc => Reach::Up,
+            // virtiofsd and the guest take their mounts when they start.
+            Driver::Qemu => Reach::Never,
+        };
         for path in paths {
             let (old, new) = (sources(now, wanted, path), sources(wanted, now, path));
-            self.compare(format!("{MOUNTS} at {path}"), &old, &new, Reach::Up);
+            self.compare(format!("{MOUNTS} at {path}"), &old, &new, reach);
         }
     }
 }

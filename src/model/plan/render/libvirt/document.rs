@@ -4,6 +4,7 @@ use camino::Utf8Path;
 use serde::Serialize;
 
 use super::element::{Interface, Kind, Memory, Metadata, Model};
+use super::share::{Filesystem, MemoryBacking};
 
 #[derive(Serialize)]
 pub(super) struct Domain<'a> {
@@ -14,6 +15,8 @@ pub(super) struct Domain<'a> {
     pub(super) uuid: Option<String>,
     pub(super) metadata: Metadata,
     pub(super) memory: Memory,
+    #[serde(rename = "memoryBacking", skip_serializing_if = "Option::is_none")]
+    pub(super) memory_backing: Option<MemoryBacking>,
     pub(super) vcpu: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sysinfo: Option<Sysinfo>,
@@ -96,6 +99,7 @@ pub(super) struct Devices<'a> {
 #[serde(rename_all = "lowercase")]
 pub(super) enum Device<'a> {
     Disk(Disk),
+    Filesystem(Filesystem),
     Interface(Interface<'a>),
     Serial(Serial),
     Rng(Rng),

@@ -7,6 +7,8 @@ mod lxc;
 mod network;
 mod qemu;
 mod read;
+#[doc(hidden)]
+pub mod share;
 pub mod volume;
 
 pub use element::{Link, TAG};

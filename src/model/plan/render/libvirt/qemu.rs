@@ -10,6 +10,7 @@ use super::document::{
 };
 use super::element::{Interface, Kind, Link, Memory, Metadata, Model};
 use super::files::{CREDENTIALS, MachineFiles};
+use super::share::{self, Filesystem};
 use crate::name::{LabId, NodeName};
 use crate::plan::render::node_clock;
 use crate::plan::{NodePlan, Plan};
@@ -102,9 +103,12 @@ pub fn qemu_domain(
     };
     // The node's disk is larger than the image's file system.
     let arguments = format!("{arguments} systemd.wants=systemd-growfs-root.service");
+    let has_mounts = !node.mounts.is_empty();
+    let fstab = files.credentials[0].with_file_name(share::CREDENTIAL);
     let entries = CREDENTIALS
         .iter()
         .zip(&files.credentials)
+        .chain(has_mounts.then_some((&share::CREDENTIAL, &fstab)))
         .map(|(name, file)| Entry {
             name: format!("opt/io.systemd.credentials/{name}"),
             file: file.to_string(),
@@ -118,6 +122,7 @@ pub fn qemu_domain(
             uuid: Some(node.uuid.to_string()),
             metadata: Metadata::of(lab, plan, &node.name),
             memory: Memory::of(node),
+            memory_backing: has_mounts.then_some(share::SHARED_MEMORY),
             vcpu: node.cpus,
             sysinfo: Some(Sysinfo {
                 kind: "fwcfg",
@@ -149,6 +154,7 @@ pub fn qemu_link(plan: &Plan, node: &NodePlan, link: Link) -> Result<String, Xml
 }
 
 fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Device<'a>> {
+    let shared = Filesystem::of(&files.disk.with_file_name(share::DIRECTORY));
     vec![
         Device::Disk(Disk {
             kind: "file",
@@ -186,6 +192,7 @@ fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Dev
         }),
     ]
     .into_iter()
+    .chain((!node.mounts.is_empty()).then_some(Device::Filesystem(shared)))
     .chain(unwanted())
     .collect()
 }
@@ -222,6 +229,7 @@ pub fn trial_domain(
             uuid: None,
             metadata: Metadata::of(lab, plan, name),
             memory: Memory::mib(256),
+            memory_backing: None,
             vcpu: 1,
             sysinfo: None,
             os: Os::of(

@@ -1,0 +1,82 @@
+//! The host's directories on a virtual machine. One virtiofs share holds them all, and the guest binds each to its path.
+
+use camino::Utf8Path;
+use serde::Serialize;
+
+use super::element::Kind;
+use crate::plan::NodePlan;
+
+/// The directory, beside the node's disk, below which the lab mounts them.
+pub const DIRECTORY: &str = "root";
+
+/// The systemd credential that holds [`fstab`].
+pub const CREDENTIAL: &str = "fstab.extra";
+
+const TAG: &str = "mounts";
+
+/// Where the guest mounts the share.
+const IN_GUEST: &str = "/run/regent-mounts";
+
+/// Renders the guest's fstab(5) lines.
+pub fn fstab(node: &NodePlan) -> String {
+    let mut lines = format!("{TAG} {IN_GUEST} virtiofs defaults\n");
+    for mount in &node.mounts {
+        let path = escaped(&mount.node_path);
+        let mode = if mount.read_only { "ro" } else { "rw" };
+        lines += &format!("{IN_GUEST}{path} {path} none bind,{mode}\n");
+    }
+    lines
+}
+
+fn escaped(path: &Utf8Path) -> String {
+    let escape = |sign: char| match sign {
+        ' ' | '\t' | '\n' | '\\' => format!("\\{:03o}", u32::from(sign)),
+        _ => sign.to_string(),
+    };
+    path.as_str().chars().map(escape).collect()
+}
+
+#[derive(Serialize)]
+pub(super) struct Filesystem {
+    driver: Kind,
+    source: Directory,
+    target: Directory,
+}
+
+impl Filesystem {
+    pub(super) fn of(directory: &Utf8Path) -> Self {
+        Self {
+            driver: Kind { kind: "virtiofs" },
+            source: Directory {
+                dir: directory.to_string(),
+            },
+            target: Directory {
+                dir: TAG.to_owned(),
+            },
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Directory {
+    #[serde(rename = "@dir")]
+    dir: String,
+}
+
+#[derive(Serialize)]
+pub(super) struct MemoryBacking {
+    source: Kind,
+    access: Access,
+}
+
+#[derive(Serialize)]
+struct Access {
+    #[serde(rename = "@mode")]
+    mode: &'static str,
+}
+
+/// virtiofsd reads and writes the guest's memory.
+pub(super) const SHARED_MEMORY: MemoryBacking = MemoryBacking {
+    source: Kind { kind: "memfd" },
+    access: Access { mode: "shared" },
+};
