@@ -309,6 +309,7 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
         modules: all("module"),
         forwards: text("forward") != "0",
         drops: !all("drops").is_empty(),
+        new_nft_sets: all("set"),
         unfiltered: all("unfiltered"),
         containers: all("container"),
         containerd: all("containerd").into_iter().next(),

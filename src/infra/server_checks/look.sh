@@ -41,6 +41,9 @@ echo "forward=$(cat /proc/sys/net/ipv4/ip_forward)"
 # Docker and some firewalls have it so, the latter maybe in a table of their own. What they do to IPv6 is of no importance to pods.
 ! { iptables -S FORWARD; nft list chains ip; nft list chains inet; } 2>/dev/null |
     grep -q -e '^-P FORWARD DROP$' -e 'hook forward .*policy drop' || echo drops=yes
+# From 1.1.2 on, nft describes a set's `type` in a way that crashes older versions.
+! { echo 'nftables v1.1.2'; nft --version; } 2>/dev/null | sort --version-sort --check=quiet ||
+    nft --terse list ruleset 2>/dev/null | awk '$1 == "type" && set { print "set=" set } { set = $1 ~ /^(set|map)$/ ? $2 : "" }'
 # What passes a bridge meets that firewall as soon as a node has it so, as pods need it.
 grep -qsx 1 /proc/sys/net/bridge/bridge-nf-call-iptables ||
     ip -o link show type bridge_slave | sed -n 's/.* master \([^ ]*\).*/unfiltered=\1/p' | sort | uniq --repeated

@@ -52,6 +52,8 @@ pub struct Machine {
     pub drops: bool,
     /// The bridges with several ports whose traffic does not pass the firewall yet.
     pub unfiltered: Vec<String>,
+    /// The nftables sets and maps that nft 1.0.6 cannot read.
+    pub new_nft_sets: Vec<String>,
     /// The interfaces of other containers on the bridge that pods need.
     pub containers: Vec<String>,
     /// The version of its containerd, if it has one.

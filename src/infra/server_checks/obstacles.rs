@@ -1,13 +1,13 @@
 //! Checks servers for regent's own nodes, which need less than kubeadm in some respects and more in others.
 
-use regent_model::config::MachineAddress;
+use regent_model::config::{KubeProxyMode, MachineAddress, Source};
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 use super::{
     CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, platform,
     system,
 };
-use crate::host_checks::{Finding, State, finding, missing};
+use crate::host_checks::{Finding, State, doubtful, finding, missing};
 
 /// In MiB. regent's images take 1.6 GB, and briefly exist twice.
 const IMAGES_MIB: u64 = 4 << 10;
@@ -44,6 +44,8 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         problems.extend(network(&relevant, &seen.machines));
         problems.extend(for_nodes(&relevant, plan.layout.api_port));
         problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
+        problems
+            .extend(for_kube_proxy(machine, plan).filter(|_| node.is_some_and(NodePlan::joins)));
         let named = problems
             .into_iter()
             .map(|state| finding(machine.host.to_string(), state));
@@ -142,4 +144,23 @@ fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
         ));
     }
     problems
+}
+
+/// Upstream's kube-proxy image has nft 1.0.6, which crashes when it lists a newer version's sets (kubernetes#136786).
+/// Later patch releases of 1.33 to 1.35 no longer list them (kubernetes#137501).
+fn for_kube_proxy(machine: &Machine, plan: &Plan) -> Option<State> {
+    const REMEDY: &str = "use the newest patch release of Kubernetes 1.33 or later, or `kubeadm: {kubeProxy: iptables}`";
+    let (set, version) = (machine.new_nft_sets.first()?, plan.kubernetes);
+    let uses_nft = plan.custom.kube_proxy.unwrap_or_default() == KubeProxyMode::Nftables;
+    let what = format!(
+        "the server has the nftables set `{set}`, which can crash upstream's kube-proxy {version} in nftables mode; \
+         Services then do not work"
+    );
+    match version.minor {
+        _ if !uses_nft || plan.sources.source == Source::Build => None,
+        // The plan does not know an adopted cluster's mode.
+        ..=32 if !plan.may_be_somebodys() => Some(missing(what, REMEDY)),
+        ..=35 => Some(doubtful(what, REMEDY)),
+        _ => None,
+    }
 }

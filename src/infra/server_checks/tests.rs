@@ -27,6 +27,7 @@ pub(super) fn machine(place: u8) -> Machine {
         forwards: true,
         drops: false,
         unfiltered: Vec::new(),
+        new_nft_sets: Vec::new(),
         containers: Vec::new(),
         containerd: None,
         cri: true,
@@ -350,5 +351,26 @@ fn case_no_workers() {
     for (path, text) in configs {
         let untainted = text.contains("taints: []") && !text.contains("NoSchedule");
         assert!(untainted, "{path}: {text}");
+    }
+}
+
+/// OLD-NFT.
+#[test]
+fn sets_that_crash_upstreams_kube_proxy_are_foreseen() {
+    use regent_model::config::KubeProxyMode::Iptables;
+    for (version, mode, refused) in [
+        ("1.32.3", None, Some(true)),
+        ("1.34.3", None, Some(false)),
+        ("1.32.3", Some(Iptables), None),
+        ("1.37.2", None, None),
+    ] {
+        let (mut machines, mut plan) = (vec![machine(1), machine(2)], plan());
+        machines[1].new_nft_sets = vec!["banned".to_owned()];
+        (plan.kubernetes, plan.custom.kube_proxy) = (version.parse().unwrap(), mode);
+        let findings = obstacles(&seen(machines), &plan);
+        let is_refusal = findings
+            .first()
+            .map(|it| matches!(it.state, State::Missing { .. }));
+        assert_eq!(is_refusal, refused, "{version} {mode:?}");
     }
 }
