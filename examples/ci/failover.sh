@@ -1,11 +1,19 @@
 #!/bin/sh
-# Makes the cluster of ./cluster.yaml and has it lose nodes under load, as ./matrix.yaml says. Ends with 1 if it gets over that worse than the
-# matrix expects. As root; regent's own checkout is in ./regent.
+# Creates the cluster of ./cluster.yaml, and injects the faults of ./matrix.yaml under load. Exits with 1 if the cluster does
+# worse than the matrix expects. Run it as root.
+#   failover.sh [SHARD]    such as 1/2; the default is the whole matrix
 set -eu
-# Without QEMU nodes are containers, also where there is a /dev/kvm: virtual machines need half as much memory again.
-REGENT_QEMU=0 ./regent/setup
-export PATH="$PWD/regent/target/debug:$HOME/.cargo/bin:/usr/local/go/bin:$PATH"
-cargo build --quiet --locked --manifest-path regent/Cargo.toml
+if ! command -v regent >/dev/null; then
+	: "${REGENT_DEB:?set it to the URL of the Debian package}" "${REGENT_SHA256:?set it to the checksum of that package}"
+	export DEBIAN_FRONTEND=noninteractive
+	package=$(mktemp --suffix .deb)
+	apt-get -qq update
+	apt-get -qq install --no-install-recommends ca-certificates curl
+	curl --fail --silent --show-error --location --output "$package" "$REGENT_DEB"
+	echo "$REGENT_SHA256  $package" | sha256sum --check
+	# Go builds what no cache has.
+	apt-get -qq install --no-install-recommends "$package" golang-go
+fi
 
 # Fails at once if the cache lacks something, which `regent up` would build instead.
 if grep -q '^caches:' cluster.yaml; then regent store pull; fi
@@ -13,6 +21,6 @@ if grep -q '^caches:' cluster.yaml; then regent store pull; fi
 trap 'regent down' EXIT
 regent up
 status=0
-regent verify --matrix matrix.yaml --retry-void 2 || status=$?
+regent verify --matrix matrix.yaml --shard "${1:-1/1}" --retry-void 2 || status=$?
 cat evidence/*-matrix/matrix.md >>"${GITHUB_STEP_SUMMARY:-summary.md}"
 exit "$status"

@@ -51,7 +51,7 @@ capabilities! {
         Rhel, StandIn, "The RHEL family on servers", "A Debian without dpkg, and scripts for `rpm`, `dnf` and `restorecon`.";
         Arm64, StandIn, "arm64 servers", "Only their downloads. No source build for arm64 has run.";
         Hardware, Never, "Real server hardware";
-        HostedCi, Never, "The workflows for GitHub and GitLab", "`failover.sh` ran manually in a bare Debian container, and its cache step with a local registry.";
+        HostedCi, Never, "The workflows for GitHub and GitLab", "The long suite lints them, and runs `failover.sh` without its installation and its cache.";
     }
     "Sources and versions" {
         SourceBuild, Real, "A source build of the default version";

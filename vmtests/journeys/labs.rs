@@ -2,11 +2,11 @@
 
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::{
-    access, addons, application, backup, bare_labs, basics, busy_host, checks, commands, egress,
-    etcd, external_etcd, failover, failpoints, first_half_hour, first_verdict, image_cache, import,
-    keys, lifecycle, load, load_balancers, matrix, migration, mounts, operations, peer, platform,
-    quorum, recovery, released, safety, settings, simulated_host, stop_and_start, tuning, versions,
-    virtual_machines, workload_impact,
+    access, addons, application, backup, bare_labs, basics, busy_host, checks, ci_examples,
+    commands, egress, etcd, external_etcd, failover, failpoints, first_half_hour, first_verdict,
+    image_cache, import, keys, lifecycle, load, load_balancers, matrix, migration, mounts,
+    operations, peer, platform, quorum, recovery, released, safety, settings, simulated_host,
+    stop_and_start, tuning, versions, virtual_machines, workload_impact,
 };
 
 /// Journeys that need a verdict's budgets to hold.
@@ -202,6 +202,11 @@ pub fn features() -> Vec<Journey> {
             Long(bare_labs::killed_at_any_moment),
             Long(simulated_host::simulated_hosts_reach_only_their_outside),
             Release(etcd::etcd_keeps_every_write_through_faults),
+        },
+        journey! { "ci-examples", 3 minutes, Sequential,
+            Fixture(basics::no_lab_runs_yet),
+            Long(ci_examples::the_workflows_pass_their_linters),
+            Long(ci_examples::a_job_runs_its_shard_of_the_matrix).alone(),
         },
         journey! { "vm", 3 minutes, Sequential,
             Fixture(virtual_machines::the_machine_image_is_built),

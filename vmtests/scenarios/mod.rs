@@ -9,6 +9,7 @@ pub mod baseline;
 pub mod basics;
 pub mod busy_host;
 pub mod checks;
+pub mod ci_examples;
 pub mod commands;
 pub mod egress;
 pub mod etcd;
