@@ -1,4 +1,4 @@
-//! `regent doctor --archive`: what somebody else needs to find out why a lab fails on this host.
+//! `regent doctor --archive`: the diagnostics that show why a lab fails on this host.
 //!
 //! It takes only logs and listings, and redacts them. `cluster.yaml` and the lab's record stay out, because users put
 //! secrets into flags and files.

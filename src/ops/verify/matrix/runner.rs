@@ -29,8 +29,8 @@ struct PreviousRun {
 }
 
 impl PreviousRun {
-    /// Shortens the next run. A command takes CPU time, so the rate is reused only if both runs or neither have one.
-    fn shorten(&self, next: &mut Scenario, has_command: bool) {
+    /// Spares the next run its measurement. A command takes CPU time, so the rate is reused only if both runs or neither have one.
+    fn pass_on_rate(&self, next: &mut Scenario, has_command: bool) {
         next.rate_hz = self.rate_hz.filter(|_| has_command == self.has_command);
     }
 }
@@ -149,7 +149,7 @@ impl Runner<'_> {
     ) -> Result<Run> {
         let (begun, during) = (Instant::now(), self.commands[index].as_ref());
         if let Some(previous) = previous {
-            previous.shorten(&mut scenario, during.is_some());
+            previous.pass_on_rate(&mut scenario, during.is_some());
         }
         let mut name = verify::run_name(Timestamp::now(), &site.plan, &scenario);
         if let Some(during) = during {
@@ -267,7 +267,7 @@ mod tests {
                 has_command: had_command,
             };
             let mut next = Scenario::default();
-            previous.shorten(&mut next, now);
+            previous.pass_on_rate(&mut next, now);
             assert_eq!(next.baseline, std::time::Duration::from_secs(5));
             next.rate_hz
         };
