@@ -1,5 +1,7 @@
 //! The rule for `hypervisor.disk`.
 
+use serde_json::json;
+
 use super::diagnostic::ValueError;
 use super::rule::{Rule, Spelling as _};
 use super::units::Memory;
@@ -13,7 +15,9 @@ const MIN: Memory = Memory::gib(6);
 const MAX: Memory = Memory::gib(2048);
 
 pub(super) fn size() -> Rule<Option<Memory>> {
-    let mut rule = Rule::scalar(Memory::schema(), |scalar| {
+    let mut schema = Memory::schema();
+    schema["examples"] = json!(["100GiB"]);
+    let mut rule = Rule::scalar(schema, |scalar| {
         let size = scalar
             .text
             .parse()

@@ -369,8 +369,7 @@ section! {
         /// timeouts fit an emulated CPU. regent's own timeouts and measurements follow. Two cores carry three
         /// control-plane nodes with 20. It cannot be changed on an existing lab.
         slowdown "slowdown": u8 = 1, whole(1..=super::slowdown::MAX), omit "super::slowdown::is_real_time";
-        /// The size of each virtual machine's disk, 40GiB by default. It takes only the space that the node writes. A
-        /// change applies to nodes that are created later. Containers use the host's disk.
+        /// The size of each new virtual machine's sparse disk, which is 40GiB by default.
         disk "disk": Option<Memory> = None, super::disk::size(), omit "Option::is_none";
         /// The libvirt daemon. `private` starts one for the lab. `lxc:///system` and `qemu:///system` use the host's
         /// daemon, which must run QEMU as root (`user` in qemu.conf) because only root can read a lab's files.

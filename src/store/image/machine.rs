@@ -259,6 +259,7 @@ etc/systemd/system/modprobe@configfs.service /dev/null 2025
 etc/systemd/system/modprobe@drm.service /dev/null 2025
 etc/systemd/system/modprobe@fuse.service /dev/null 2025
 etc/systemd/system/serial-getty@.service /dev/null 2025
+etc/systemd/system/sysinit.target.wants/systemd-growfs-root.service /usr/lib/systemd/system/systemd-growfs-root.service 2025
 etc/systemd/system/sysinit.target.wants/systemd-network-generator.service /usr/lib/systemd/system/systemd-network-generator.service 2025
 usr/bin/kubelet  2025
 usr/lib/modules/6.1/modules.dep  2025

@@ -101,8 +101,6 @@ pub fn qemu_domain(
         }
         false => (machine.accelerator, machine.accelerator.kernel_arguments()),
     };
-    // The node's disk is larger than the image's file system.
-    let arguments = format!("{arguments} systemd.wants=systemd-growfs-root.service");
     let has_mounts = !node.mounts.is_empty();
     let fstab = files.credentials[0].with_file_name(share::CREDENTIAL);
     let entries = CREDENTIALS
