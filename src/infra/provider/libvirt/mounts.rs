@@ -46,22 +46,20 @@ impl Inner {
         let below = points.iter().filter_map(|it| it.strip_prefix(&root).ok());
         let below = below.filter(|path| !path.as_str().is_empty());
         let present: Vec<_> = below.map(|path| Utf8Path::new("/").join(path)).collect();
-        let has_root = match self.plan.driver {
-            Driver::Lxc => points.contains(&root),
-            Driver::Qemu => self
-                .place
-                .paths
-                .node(&node.name)
-                .join(share::DIRECTORY)
-                .exists(),
+        let (has_root, mounts) = match self.plan.driver {
+            Driver::Lxc => (points.contains(&root), node.mounts.clone()),
+            Driver::Qemu => {
+                let on_host = self.place.paths.node(&node.name).join(share::DIRECTORY);
+                (on_host.exists(), share::mounts(node))
+            }
         };
-        if !has_root || (present.is_empty() && node.mounts.is_empty()) {
+        if !has_root || (present.is_empty() && mounts.is_empty()) {
             return Ok(false);
         }
         let init = self.driver.find(&self.place, &node.domain)?;
         let views = Views::open(holder.0, &root, init).map_err(failed("opening", &root))?;
         let mut wanted = Vec::new();
-        for mount in &node.mounts {
+        for mount in &mounts {
             let source = open(mount.host_path.as_str(), DIRECTORY, Mode::empty());
             let source = source.and_then(|source| clone_mount(&source));
             let source = source.map_err(|error| failed("mounting", &mount.host_path)(error.into()));

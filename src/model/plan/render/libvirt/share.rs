@@ -4,7 +4,7 @@ use camino::Utf8Path;
 use serde::Serialize;
 
 use super::element::Kind;
-use crate::plan::NodePlan;
+use crate::plan::{Mount, NodePlan};
 
 /// The directory, beside the node's disk, below which the lab mounts them.
 pub const DIRECTORY: &str = "root";
@@ -17,13 +17,23 @@ const TAG: &str = "mounts";
 /// Where the guest mounts the share.
 const IN_GUEST: &str = "/run/regent-mounts";
 
+/// Returns a node's mounts with their paths in the share. Those are numbers, because virtiofsd 1.14 cannot open a mount
+/// point with a space in its name.
+pub fn mounts(node: &NodePlan) -> Vec<Mount> {
+    let numbered = node.mounts.iter().enumerate().map(|(number, mount)| Mount {
+        node_path: format!("/{number}").into(),
+        ..mount.clone()
+    });
+    numbered.collect()
+}
+
 /// Renders the guest's fstab(5) lines.
 pub fn fstab(node: &NodePlan) -> String {
     let mut lines = format!("{TAG} {IN_GUEST} virtiofs defaults\n");
-    for mount in &node.mounts {
-        let path = escaped(&mount.node_path);
+    for (mount, shared) in node.mounts.iter().zip(mounts(node)) {
+        let (source, path) = (shared.node_path, escaped(&mount.node_path));
         let mode = if mount.read_only { "ro" } else { "rw" };
-        lines += &format!("{IN_GUEST}{path} {path} none bind,{mode}\n");
+        lines += &format!("{IN_GUEST}{source} {path} none bind,{mode}\n");
     }
     lines
 }
