@@ -12,7 +12,8 @@ use crate::clock::Clock;
 /// The length of a sample: an eighth of the strictest default budget.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// On a kernel that does not count pressure, CPUs that are this busy are taken to have tasks waiting.
+/// CPUs that are this busy are taken to have tasks waiting. Some kernels do not count pressure. The others average it
+/// over the CPUs, which gave as little as 0.6 for four busy loops beside a lab with priority.
 const SATURATED: f64 = 0.98;
 
 /// Samples until it is stopped or dropped.
@@ -72,8 +73,9 @@ impl Reading {
         let busy = cpu.map_or(0.0, |(before, after)| before.busy_until(after));
         let stolen = cpu.map_or(0.0, |(before, after)| before.stolen_until(after));
         let pressure = match self.waiting.zip(after.waiting) {
+            _ if busy >= SATURATED => 1.0,
             Some((before, after)) => share(after.saturating_sub(before)),
-            None => f64::from(busy >= SATURATED),
+            None => 0.0,
         };
         let rounded = |share: f64| (share * 100.0).round() / 100.0;
         HostSample {
