@@ -132,8 +132,9 @@ impl Connection {
 
     /// Like [`Self::exchange`], but the response of a server that is shutting down is [`Failure::Declined`].
     pub(crate) async fn offer(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, Failure> {
+        let uri = request.uri().clone();
         let response = self.send(request).await?;
-        match shutdown_delay(&response) {
+        match shutdown_delay(uri.path(), &response) {
             Some(delay) => Err(Failure::Declined(
                 Outcome::Status(response.status().as_u16()),
                 delay,
@@ -155,14 +156,14 @@ async fn read(response: Response<Incoming>) -> Result<Answer, Failure> {
 
 /// Returns the delay that an API server asks for while it shuts down (`WithWaitGroup` in `k8s.io/apiserver`). That filter
 /// lets `/readyz` through, which then fails and closes its connection. None for any other response.
-fn shutdown_delay(response: &Response<Incoming>) -> Option<Duration> {
+fn shutdown_delay<B>(path: &str, response: &Response<B>) -> Option<Duration> {
     let header = |name| response.headers().get(name)?.to_str().ok();
     match response.status() {
         StatusCode::SERVICE_UNAVAILABLE => {
             let seconds: u8 = header(RETRY_AFTER)?.parse().ok()?;
             Some(Duration::from_secs(seconds.into()))
         }
-        StatusCode::INTERNAL_SERVER_ERROR => {
+        StatusCode::INTERNAL_SERVER_ERROR if path == "/readyz" => {
             (header(CONNECTION)? == "close").then_some(Duration::ZERO)
         }
         _ => None,
@@ -233,4 +234,29 @@ pub async fn send(
         request(method, path, body.to_string().into_bytes()),
     )
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_answers_of_a_stopping_server_lead_to_a_resend() {
+        for (path, status, header, value, seconds) in [
+            ("/api", 503, RETRY_AFTER, "1", Some(1)),
+            ("/api", 503, RETRY_AFTER, "soon", None),
+            ("/api", 503, CONNECTION, "close", None),
+            ("/api", 429, RETRY_AFTER, "1", None),
+            ("/api", 500, CONNECTION, "close", None),
+            ("/readyz", 500, CONNECTION, "close", Some(0)),
+            ("/readyz", 500, CONNECTION, "keep-alive", None),
+        ] {
+            let response = Response::builder().status(status).header(header, value);
+            assert_eq!(
+                shutdown_delay(path, &response.body(()).unwrap()),
+                seconds.map(Duration::from_secs),
+                "{path} {status} {value}"
+            );
+        }
+    }
 }
