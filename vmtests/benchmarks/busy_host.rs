@@ -83,12 +83,14 @@ pub fn count_verdicts_beside_busy_loops(lab: &Lab) -> Result {
     })
 }
 
-/// The only load balancer stands still for 5 s.
+/// The only load balancer stands still for 5 s, in the middle of a default run's hold.
 pub fn count_verdicts_of_a_planted_outage(lab: &Lab) -> Result {
-    let outage = ssh_line("lb1", "pkill -STOP haproxy; sleep 5; pkill -CONT haproxy");
-    let line = format!("verify --during {}", quote(&format!("regent {outage}")));
+    const OUTAGE: &str = "sleep 30; pkill -STOP haproxy; sleep 5; pkill -CONT haproxy";
     count("an outage of 5 s beside busy loops", |run| {
-        beside_busy_loops(lab, &line, run, 20)
+        let outage = Background::start(lab.command(&ssh_line("lb1", OUTAGE))?)?;
+        let verdict = beside_busy_loops(lab, "verify", run, 30)?;
+        let outage = outage.finish()?;
+        expect(outage.status.success(), printed(&outage)).map(|()| verdict)
     })
 }
 
