@@ -1,4 +1,4 @@
-//! The URL layouts and checksum formats of upstream's releases. `docs/reference/sources.md` cites their sources.
+//! The URL layouts and checksum formats of upstream's releases. ADR 44 cites their sources.
 
 use regent_model::config::{Architecture, KubernetesVersion};
 
