@@ -209,7 +209,7 @@ impl fmt::Display for Reason {
             ),
             Self::StalledHost { stalled, of } => write!(
                 f,
-                "this host's CPUs were overloaded for {:.1} of {:.0} s, just when the run missed its budgets",
+                "this host's CPUs were overloaded for {:.1} of {:.1} s, just when the run missed its budgets",
                 stalled.as_secs_f64(),
                 of.as_secs_f64(),
             ),
