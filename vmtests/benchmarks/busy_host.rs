@@ -5,6 +5,7 @@ use std::process::Output;
 
 use super::creation::runs;
 use super::{Spread, compare, seconds};
+use crate::harness::lab::HostedLab;
 use crate::harness::prelude::*;
 use crate::harness::regent::{last_line, ssh_line};
 use crate::harness::seed;
@@ -22,25 +23,26 @@ pub fn count_first_verdicts(lab: &Lab) -> Result {
     })
 }
 
-/// BUSY-UP. etcd's term counts its elections. The quiet runs and the busy ones take turns.
-pub fn count_elections_beside_another_lab(lab: &Lab) -> Result {
+/// BUSY-UP. etcd's term counts its elections. One quiet run gives the term to compare with.
+pub fn count_elections_beside_another_lab(HostedLab { lab, .. }: &HostedLab) -> Result {
     const CHURN: &str = "until [ -e enough ]; do regent up || true; regent down; done; rm enough";
     const TERM: &str = "cd /etc/kubernetes/pki/etcd
         etcdctl --cacert ca.crt --cert peer.crt --key peer.key endpoint status --write-out json";
+    lab.shell("rm cluster.yaml; regent init")?;
+    lab.edit("name: demo", &format!("name: {}", lab.name()))?;
     let other = Lab::second(lab.workspace())?;
+    // A simulated host cannot download the add-ons' sources.
+    other.put("cluster.yaml", lab.text()?)?;
+    other.run_for_hours("store build")?;
     other.write("")?;
-    // The keys of `init`'s file that matter here. No test reaches outside, or changes the user's kubeconfig.
-    lab.write("loadBalancer: {tuning: fastest}\naddons: {storage: true, loadBalancer: true}\n")?;
-    lab.run_for_hours("store build")?;
     let term = || -> Result<f64> {
-        lab.run("up")?;
+        lab.shell("KUBECONFIG=$PWD/kubeconfig regent up")?;
         let status = last_line(&lab.ssh("m1", TERM)?)?;
         lab.run("down")?;
         Ok(status[0]["Status"]["raftTerm"].as_f64().ok_or("no term")?)
     };
-    let (mut quiet, mut busy) = (Vec::new(), Vec::new());
+    let (quiet, mut busy) = ([term()?], Vec::new());
     for _ in 0..runs() {
-        quiet.push(term()?);
         let churn = Background::start(other.command_of("sh", &format!("-euc {}", quote(CHURN)))?)?;
         let beside = term();
         other.put("enough", "")?;

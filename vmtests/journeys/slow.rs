@@ -4,7 +4,7 @@ use crate::benchmarks;
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{existing, stock_vm};
 use crate::scenarios::{
-    application, baseline, basics, checks, external_etcd, failover, failpoints, lifecycle,
+    application, baseline, basics, checks, egress, external_etcd, failover, failpoints, lifecycle,
     load_balancers, matrix, operations, quorum, remote_host, safety, slowed_machines, tuning,
     versions, virtual_machines,
 };
@@ -145,7 +145,7 @@ pub fn benchmarks() -> Vec<Journey> {
             Bench(busy_host::count_first_verdicts).alone(),
         },
         journey! { "busy-up", 10 minutes, Sequential,
-            Fixture(basics::no_lab_runs_yet),
+            Fixture(egress::a_host_has_no_lab_yet),
             Bench(busy_host::count_elections_beside_another_lab).alone(),
         },
         journey! { "verify-time", 15 minutes, Sequential,
