@@ -10,6 +10,7 @@ use crate::harness::prelude::*;
 use crate::harness::regent::{last_line, ssh_line};
 use crate::harness::seed;
 use crate::harness::spinners::Spinners;
+use crate::harness::store;
 use crate::harness::verdicts::judge;
 use crate::scenarios::released;
 
@@ -30,10 +31,8 @@ pub fn count_elections_beside_another_lab(HostedLab { lab, .. }: &HostedLab) -> 
         etcdctl --cacert ca.crt --cert peer.crt --key peer.key endpoint status --write-out json";
     lab.shell("rm cluster.yaml; regent init")?;
     lab.edit("name: demo", &format!("name: {}", lab.name()))?;
+    store::fill_for(lab, lab.workspace())?;
     let other = Lab::second(lab.workspace())?;
-    // A simulated host cannot download the add-ons' sources.
-    other.put("cluster.yaml", lab.text()?)?;
-    other.run_for_hours("store build")?;
     other.write("")?;
     let term = || -> Result<f64> {
         lab.shell("KUBECONFIG=$PWD/kubeconfig regent up")?;
