@@ -38,11 +38,12 @@ pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
     }
     let needs_no_root = |plan| ownership::require_root_for(plan).is_ok();
     let is_user = session.require_root().is_err() && plan.as_ref().is_some_and(needs_no_root);
-    let findings = match super::store_transfer::is_prebuilt(session, plan.as_ref()) {
+    let mut findings = match super::store_transfer::is_prebuilt(session, plan.as_ref()) {
         _ if is_user => host_checks::examine_for_servers(&session.store),
         true => host_checks::examine_prebuilt(&session.state, &session.store),
         false => host_checks::examine(&session.state, &session.store),
     };
+    findings.extend(plan.iter().flat_map(host_checks::for_planned_machines));
     let uri = plan.and_then(|plan| plan.connect.remote().cloned());
     let remote = uri.map(|uri| Ok(session.blocking(NOTHING_CHANGED, move || examine_host(&uri))??));
     Ok(HostReport { findings, remote })

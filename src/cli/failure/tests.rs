@@ -172,3 +172,21 @@ fn broken_pipe_is_success() {
     let failure = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
     assert_eq!(failure.kind().exit_code(), 0);
 }
+
+#[test]
+fn a_machine_that_does_not_boot_shows_its_console_and_offers_containers() {
+    let error = regent_reconcile::ReconcileError::Boot {
+        node: "m1".parse().unwrap(),
+        console: "Kernel panic".to_owned(),
+        source: Box::new(regent_infra::node::NodeError::ConnectDeadline {
+            node: "m1".parse().unwrap(),
+            address: "192.0.2.11:22".parse().unwrap(),
+            limit: std::time::Duration::from_secs(1),
+        }),
+    };
+    let text = Failure::from(crate::ops::up::UpError::NoBoot(error.into())).text();
+    assert!(
+        text.contains("Kernel panic") && text.contains("`lxc`"),
+        "{text}"
+    );
+}

@@ -4,7 +4,7 @@ mod environment;
 mod examine;
 mod facts;
 mod guest;
-mod virtiofs;
+mod machines;
 
 pub use environment::set_umask;
 pub use environment::{PROXIES, callers_umask, restore_umask};
@@ -15,4 +15,4 @@ pub use examine::{
 };
 pub(crate) use guest::BOOT_MARKER;
 pub use guest::{Guests, TRIAL, accelerator, emulation_doubt, guests, try_guest};
-pub use virtiofs::for_machine_mounts;
+pub use machines::for_planned_machines;

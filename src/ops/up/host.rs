@@ -58,8 +58,7 @@ fn has_local_disks(plan: &Plan) -> bool {
 }
 
 fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
-    let capabilities = Capabilities::of(plan);
-    if capabilities.existing_servers {
+    if Capabilities::of(plan).existing_servers {
         // `servers::check_new` has checked them.
         return Ok(());
     }
@@ -73,12 +72,10 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
     if plan.network.egress {
         require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
     }
-    if capabilities.own_kernel {
-        let has_mounts = plan.nodes.iter().any(|node| !node.mounts.is_empty());
-        let mut findings = host_checks::for_machines();
-        findings.extend(has_mounts.then(host_checks::for_machine_mounts));
-        require(findings, HostSetup::VirtualMachines)?;
-    }
+    require(
+        host_checks::for_planned_machines(plan),
+        HostSetup::VirtualMachines,
+    )?;
     Ok(())
 }
 
