@@ -200,8 +200,10 @@ fn lab_mount(process: ProcessId) -> io::Result<fs::Metadata> {
 pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Holder> {
     let recorded = recorded.filter(|process| holds(*process, root));
     let only_holds = |process: &ProcessId| {
-        let program = process.arguments().into_iter().next();
-        is_holder(process) && holds(*process, root) && program.as_deref() == Some("sleep")
+        // A holder that release 0.1.0 has started runs `sleep infinity`.
+        let first = process.arguments().into_iter().nth(1);
+        let is_idle = matches!(first.as_deref(), Some("-c" | "infinity"));
+        is_holder(process) && holds(*process, root) && is_idle
     };
     let unrecorded = || marked(root).into_iter().find(only_holds);
     recorded.or_else(unrecorded).map(Holder)

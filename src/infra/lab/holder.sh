@@ -35,5 +35,5 @@ if grep -q ' /sys/fs/cgroup/unified ' /proc/self/mounts; then umount /sys/fs/cgr
 
 ip link set lo up
 echo ready
-# Ignored, so that the kernel reaps the orphans that PID 1 inherits.
-exec env --ignore-signal=CHLD sleep infinity >/dev/null
+# PID 1 ignores a signal that it has no handler for, and the host's shutdown would wait for it. The shell also reaps orphans.
+exec sh -c 'trap exit TERM; while :; do env -i sleep infinity & wait; done' >/dev/null
