@@ -98,6 +98,7 @@ pub fn recovery() -> Vec<Journey> {
             Ci(platform::built_images_are_like_upstreams),
             Ci(platform::mounts_propagate_between_node_and_pod),
             Long(platform::services_survive_a_restart_of_kube_proxy),
+            Long(platform::a_built_kube_proxy_leaves_upstreams_no_table),
             Long(platform::a_dead_backend_does_not_outlast_its_endpoint),
             Long(platform::a_node_reboots),
             Ci(recovery::damage_on_every_node_is_repaired, Repair),

@@ -90,6 +90,23 @@ pub fn built_images_are_like_upstreams(lab: &Lab) -> Result {
     )
 }
 
+/// OLD-NFT. No mirrored release follows a built one, so a restart stands in for the upgrade.
+pub fn a_built_kube_proxy_leaves_upstreams_no_table(lab: &Lab) -> Result {
+    lab.ssh(
+        "w1",
+        "nft add set ip kube-proxy earlier '{ type ipv4_addr; }'",
+    )?;
+    lab.ssh(
+        "w1",
+        include_str!("../../src/reconcile/scripts/delete-proxy-tables-on-exit.sh"),
+    )?;
+    let table = || lab.ssh("w1", "nft list table ip kube-proxy");
+    contains(table()?, "earlier")?;
+    lab.ssh("w1", "pkill --exact kube-proxy")?;
+    eventually(|| lacks(table()?, "earlier"))?;
+    eventually(|| lab.ssh("w1", &format!("{IN_A_POD} {ASK} https://10.96.0.1/readyz"))).map(drop)
+}
+
 /// kube-proxy reads its predecessor's rules from the kernel and removes those it cannot parse. That would be all of them
 /// if its image lacked the protocol names.
 pub fn services_survive_a_restart_of_kube_proxy(lab: &Lab) -> Result {

@@ -1,6 +1,7 @@
 //! Cluster settings beyond kubeadm's: a CoreDNS that survives the loss of any node, each Node's pod CIDR, and the
 //! images of the add-ons.
 
+mod proxy_tables;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +11,11 @@ use regent_clients::kubernetes::{
     Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently,
 };
 use regent_infra::provider::Capabilities;
+use regent_infra::site::Site;
 use regent_model::config::KubernetesVersion;
 use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, Plan};
-use regent_store::image;
+use regent_store::image::{self, NodeImage};
 use serde_json::{Value, json};
 
 use crate::ReconcileError;
@@ -208,7 +210,12 @@ fn planned_image(plan: &Plan, version: KubernetesVersion, image: &str) -> Option
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Rolls the add-ons out with the planned version's images, and waits for kube-proxy. The health checks cover CoreDNS.
-pub(crate) async fn upgrade(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
+pub(crate) async fn upgrade(
+    site: &Site,
+    image: &NodeImage,
+    kubernetes: &Kubernetes,
+) -> Result<(), ReconcileError> {
+    let plan = &site.plan;
     let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
     if plan.kubernetes.minor == 34 {
         // The cluster may come from a version without this setting.
@@ -233,6 +240,7 @@ pub(crate) async fn upgrade(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), 
     let Some(patch) = patch(PROXY) else {
         return Ok(());
     };
+    proxy_tables::delete_during_rollout(site, image).await?;
     let began = Instant::now();
     loop {
         // Repeating the patch changes nothing, and returns the rollout's status.

@@ -304,7 +304,7 @@ impl<'a> Reconciler<'a> {
             Action::Reconfigure(node) => {
                 Box::pin(reconfigure::reconfigure(site, self.image, node)).await
             }
-            Action::Addons => addons::upgrade(&site.plan, &self.kubernetes().await?).await,
+            Action::Addons => addons::upgrade(site, self.image, &self.kubernetes().await?).await,
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,
             Action::FoundEtcd(node) => external_etcd::bootstrap(site, node).await,
             Action::JoinEtcd(node) => external_etcd::join(site, node).await,

@@ -52,14 +52,15 @@ begin() {
 
 # debian: unpacks Debian's etcd into $mirror/debian/etcd, and the images' lowest layer into $mirror/debian/base. That has
 # the dynamic loader for conda-forge's binaries, and the tools for kube-proxy's iptables and nftables modes.
+# OLD-NFT: as upstream's, that layer is Debian 12's, with nft 1.0.6.
 debian() {
-	local base=$work/assets/base name
+	local base=$work/assets/base name extract=(mmdebstrap --quiet --mode=root --variant=extract --format=directory)
 	begin "$mirror/debian" || return 0
-	mmdebstrap --quiet --mode=root --variant=extract --format=directory \
-		--include=base-files,libc6,conntrack,iptables,nftables,etcd-client,etcd-server trixie "$base" "$DEBIAN" >&2
+	"${extract[@]}" --include=base-files,libc6,conntrack,iptables,netbase,nftables bookworm "$base" "$DEBIAN" >&2
+	"${extract[@]}" --include=etcd-client,etcd-server trixie "$work/tree" "$DEBIAN" >&2
 	mkdir "$work/assets/etcd"
-	mv "$base"/usr/bin/etcd{,ctl,utl} "$work/assets/etcd"
-	rm -rf "${base:?}"/{dev/*,usr/bin/etcd*,usr/lib/*/gconv,usr/share/{doc,locale,man},var/cache,var/lib}
+	mv "$work"/tree/usr/bin/etcd{,ctl,utl} "$work/assets/etcd"
+	rm -rf "${base:?}"/{dev/*,usr/lib/*/gconv,usr/share/{doc,locale,man},var/cache,var/lib}
 	for name in ip{,6}tables{,-restore,-save}; do ln -s xtables-nft-multi "$base/usr/sbin/$name"; done
 	publish "$mirror/debian"
 }
