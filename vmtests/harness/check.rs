@@ -1,5 +1,6 @@
 //! Assertions that return an error with their place in the source, and bounded waits.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::fmt::{Debug, Display};
 use std::panic::Location;
@@ -48,6 +49,20 @@ pub fn lacks(text: impl Display, phrase: &str) -> Result {
     )
 }
 
+thread_local! {
+    /// Each journey has a thread of its own.
+    static SLOWDOWN: Cell<u32> = const { Cell::new(1) };
+}
+
+/// Multiplies every timeout of this journey, for machines in slowed time (ADR 42).
+pub fn slow_down(factor: u32) {
+    SLOWDOWN.set(factor);
+}
+
+pub fn slowed(limit: Duration) -> Duration {
+    limit * SLOWDOWN.get()
+}
+
 /// Retries for a minute, which a busy machine may take for something that an idle one does at once.
 pub fn eventually<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
     eventually_within(Duration::from_secs(60), attempt)
@@ -55,7 +70,7 @@ pub fn eventually<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
 
 /// Retries `attempt` until it succeeds. After `limit`, returns its last error.
 pub fn eventually_within<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let begun = Instant::now();
+    let (begun, limit) = (Instant::now(), slowed(limit));
     loop {
         match attempt() {
             Ok(value) => return Ok(value),

@@ -2,9 +2,9 @@
 //!
 //! | upstream's | stand-in |
 //! |---|---|
-//! | Kubernetes' binaries, also in its images | conda-forge's builds of the same release |
+//! | Kubernetes' binaries, also in its images | conda-forge's builds of the same release; the store's of the default version |
 //! | etcd | Debian's if it has the release; else the newest module of its minor version in `images/go`, linked to report it |
-//! | CoreDNS, pause, containerd, runc, the CNI plugins | the store's, whatever version is wanted |
+//! | CoreDNS, pause, containerd, runc, the CNI plugins, the add-ons | the store's, whatever version is wanted |
 //! | crictl | a script that fails |
 //! | registry.k8s.io | Debian's `docker-registry` with Docker manifest lists; on loopback also with tokens and redirects |
 //!
@@ -12,15 +12,19 @@
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{Driver, KubernetesVersion};
+use regent::config::{ClusterSpec, Driver, KubernetesVersion};
+use regent::event::Events;
+use regent::plan::derive::{self, ReferencedFiles};
 use regent::store::image::{self, Lock, NodeImage};
 use regent::store::{Mirrors, Sha256};
 use regent_testing::registry::{Options, Registry};
 
 use crate::harness::check::Result;
+use crate::harness::outside::{self, Outside, Side};
 use crate::harness::process::succeeds;
 use crate::harness::store;
 use crate::harness::third_party::{self, CACHE};
@@ -35,14 +39,14 @@ const FILL: &str = concat!(
 const USER: &str = "mirror";
 const PASSWORD: &str = "not-a-secret";
 
-/// A mirror on loopback. Dropping it stops it.
+/// A running mirror. Dropping it stops it.
 pub struct Mirror {
     web: Web,
     registry: Registry,
 }
 
 impl Mirror {
-    /// Serves these releases of Kubernetes.
+    /// Serves these releases of Kubernetes on loopback.
     pub fn start(versions: &[&str]) -> Result<Self> {
         let files = MirrorFiles::open()?;
         let registry = files.registry(Options {
@@ -54,6 +58,30 @@ impl Mirror {
             files.add_release(&registry, version)?;
         }
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let web = Web::start(listener, files.downloads())?;
+        Ok(Self { web, registry })
+    }
+
+    /// Serves what the file from `init` needs to a simulated host, without a login.
+    pub fn for_init(outside: &Outside) -> Result<Self> {
+        let mut spec = ClusterSpec::new("mirror".parse()?);
+        (spec.addons.storage, spec.addons.load_balancer) = (true, true);
+        let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+        let addons = image::realise_addons(&store::path(), &plan, &Events::none())?;
+        let recipes: serde_json::Value = include_str!("../../images/addons.json").parse()?;
+
+        let files = MirrorFiles::open()?;
+        let registry = files.registry(outside.registry(Side::Outside)?)?;
+        files.add_release(&registry, &plan.kubernetes.to_string())?;
+        for (reference, archive) in addons {
+            let upstream = recipes["images"][&reference]["upstream"].as_str();
+            let (_, name) = upstream
+                .and_then(|it| it.split_once('/'))
+                .ok_or(reference)?;
+            files.add_archive(&registry, &archive, name)?;
+        }
+        let listener =
+            outside.within(Side::Outside, || TcpListener::bind((outside::ADDRESS, 0)))?;
         let web = Web::start(listener, files.downloads())?;
         Ok(Self { web, registry })
     }
@@ -142,7 +170,7 @@ impl MirrorFiles {
             .envs(self.inputs.iter().cloned())
             .env("DEBIAN", mirrors.bases().next().ok_or("no Debian mirror")?)
             .env("MODULES", format!("{CHECKOUT}/images/go"))
-            .env("KUBERNETES", third_party::kubernetes(version)?);
+            .env("KUBERNETES", self.binaries(version)?);
         let mut etcd = self.directory.join("debian/etcd/etcd");
         for reference in succeeds(fill)?.lines() {
             let layout = self.directory.join("images");
@@ -160,10 +188,28 @@ impl MirrorFiles {
         Ok(etcd)
     }
 
+    /// Returns the directory with a release's binaries. conda-forge lacks the default version.
+    fn binaries(&self, version: &str) -> Result<Utf8PathBuf> {
+        if version != KubernetesVersion::default().to_string() {
+            return third_party::kubernetes(version);
+        }
+        let directory = self.directory.join("built");
+        fs::create_dir_all(&directory)?;
+        for (name, path) in &store::node_image()?.parts {
+            let link = directory.join(name.trim_end_matches(&format!("-{version}")));
+            if !link.is_symlink() {
+                symlink(path, link)?;
+            }
+        }
+        Ok(directory)
+    }
+
     /// Adds an image archive of the store as `REPOSITORY:TAG`.
     pub fn add_archive(&self, registry: &Registry, archive: &Utf8Path, name: &str) -> Result {
-        let key = archive.file_name().ok_or("an archive without a name")?;
-        self.once(key, || registry.push_archive(archive.as_std_path(), name))
+        let file = archive.file_name().ok_or("an archive without a name")?;
+        self.once(&format!("{file}-{name}"), || {
+            registry.push_archive(archive.as_std_path(), name)
+        })
     }
 
     fn once(&self, key: &str, push: impl FnOnce() -> Result<String>) -> Result {

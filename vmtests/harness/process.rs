@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::check::{Result, expect};
+use crate::harness::check::{Result, expect, slowed};
 
 /// The default timeout. The slowest commands are operations under load, which take a few minutes.
 const LIMIT: Duration = Duration::from_secs(1200);
@@ -66,7 +66,7 @@ impl Background {
     }
 
     fn finish_within(mut self, limit: Duration) -> Result<Output> {
-        let begun = Instant::now();
+        let (begun, limit) = (Instant::now(), slowed(limit));
         let status: ExitStatus = loop {
             match self.child.try_wait()? {
                 Some(status) => break status,

@@ -41,7 +41,8 @@ capabilities! {
     "Platforms" {
         Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and manually on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only. Loading `br_netfilter` from a container ran only against a stand-in.";
         Machines, Real, "Virtual machines without Kubernetes", "Emulated.";
-        ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No add-ons, image cache, `stop`, snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
+        ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
+        MachineFeatures, Real, "Egress, the image cache, `load`, ports, add-ons, `stop` and checks on a virtual machine", "One emulated node, with the mirror's images.";
         Kvm, Never, "KVM";
         SharedLibvirt, Real, "The system's libvirt";
         RemoteLibvirt, StandIn, "libvirt on another host", "A second daemon on the same machine, and a script for `ssh`.";
@@ -57,6 +58,7 @@ capabilities! {
         SourceBuild, Real, "A source build of the default version";
         BuiltVersions, Real, "Every built-in version, and the upgrades between them";
         Downloads, StandIn, "Downloads from upstream", "A [local mirror](../contributing/testing.md#the-mirror) with conda-forge's Kubernetes. No test contacts dl.k8s.io, github.com or registry.k8s.io.";
+        UpstreamAddons, StandIn, "The file from `init` with `source: upstream`", "The mirror serves regent's builds under upstream's names.";
         OldestVersion, Real, "A failover on 1.31.4, 1.33.4 and 1.34.3", "With budgets of 30 s or more. A source build of 1.37.3 passed manually. No real Kubernetes before 1.31 has run.";
         DroppedPackages, StandIn, "Packages that Debian has dropped", "A local copy of the snapshot archive. No whole image was built from newer versions.";
         Bundles, Real, "Bundles and binary caches", "Debian's `docker-registry` 2.8 with TLS, tokens and redirects. Not through a proxy, and no bundle with pinned images.";

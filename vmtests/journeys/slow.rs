@@ -4,9 +4,9 @@ use crate::benchmarks;
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{existing, stock_vm};
 use crate::scenarios::{
-    application, baseline, basics, checks, egress, external_etcd, failover, failpoints, lifecycle,
-    load_balancers, matrix, operations, quorum, remote_host, safety, slowed_machines, tuning,
-    versions, virtual_machines,
+    application, baseline, basics, checks, egress, external_etcd, failover, failpoints,
+    first_half_hour, lifecycle, load_balancers, matrix, operations, quorum, remote_host, safety,
+    slowed_machines, tuning, versions, virtual_machines,
 };
 
 /// Journeys of release checks alone. The others are steps of the long suite's journeys.
@@ -101,6 +101,15 @@ pub fn release_checks() -> Vec<Journey> {
         journey! { "one-vm", 12 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Release(slowed_machines::a_control_plane_vm_loses_power, ClustersOnMachines).alone(),
+        },
+        journey! { "vm-features", 25 minutes, Sequential,
+            Fixture(first_half_hour::a_vm_comes_up_from_upstream),
+            Release(first_half_hour::helm_installs_an_application, MachineFeatures).alone(),
+            Release(first_half_hour::a_pod_reaches_the_outside).alone(),
+            Release(first_half_hour::a_loaded_image_starts_where_it_was_also_pulled).alone(),
+            Release(first_half_hour::stop_and_start_keep_the_data).alone(),
+            Release(first_half_hour::a_check_measures_the_application).alone(),
+            Release(first_half_hour::down_leaves_the_user_nothing).alone(),
         },
         journey! { "three-vms", 75 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),

@@ -7,13 +7,15 @@ use regent::event::Events;
 use regent::store::image;
 use regent_testing::registry::{Options, Registry};
 
+use crate::harness::check::{slow_down, slowed};
 use crate::harness::images::Images;
 use crate::harness::lab::HostedLab;
+use crate::harness::mirror::Mirror;
 use crate::harness::outside::Side;
 use crate::harness::prelude::*;
 use crate::harness::store;
 use crate::harness::third_party::{HELM, KUBECTL};
-use crate::harness::verdicts::judge;
+use crate::harness::verdicts::{entry, judge};
 use crate::runner::journey::Fixture;
 
 const FILES: &str = concat!(
@@ -22,11 +24,19 @@ const FILES: &str = concat!(
 );
 const IMAGE: &str = "registry.example.test:5000/shop/web:1";
 const REGISTRIES: &str = "registries: {'registry.example.test:5000': {tls: none}}\n";
+const ONE_NODE: &str = "\
+controlPlane: {count: 1, endpoint: none, schedulable: true}
+workers: {count: 0}
+network: {egress: true}
+kubeconfig: {context: true}
+";
 const CURL: &str = "curl --silent --show-error --fail --max-time 10";
 
 /// The user `ada` on a simulated host. Her home is the lab's directory.
 pub struct User {
     registry: Registry,
+    /// Without it, regent uses its own builds.
+    upstream: Option<Mirror>,
     host: HostedLab,
     /// What her application answers. It comes from its volume.
     page: String,
@@ -34,7 +44,7 @@ pub struct User {
 
 impl Fixture for User {
     fn end(self) -> Result {
-        drop(self.registry);
+        drop((self.registry, self.upstream));
         self.host.end()
     }
 }
@@ -51,6 +61,8 @@ impl User {
             format!("REGENT_STATE={state}"),
             format!("REGENT_STORE={store}"),
         ]);
+        let mirror = self.upstream.iter().flat_map(Mirror::environment);
+        command.args(mirror.map(|(name, value)| format!("{name}={value}")));
         command.args(["sh", "-euc", &format!("cd; {line}")]);
         Ok(command)
     }
@@ -84,7 +96,7 @@ fn busybox() -> Result<Utf8PathBuf> {
 }
 
 /// Only the name is changed, so that a lab `demo` of this machine's owner is left alone.
-pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
+fn run_init(workspace: &Workspace) -> Result<User> {
     let host = HostedLab::new(workspace)?;
     let HostedLab { lab, outside } = &host;
     let (home, scratch) = (lab.directory(), outside.directory());
@@ -101,20 +113,83 @@ pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
 
     let user = User {
         registry,
+        upstream: None,
         host,
         page: String::new(),
     };
     user.types("regent init")?;
     let lab = &user.host.lab;
     lab.edit("name: demo", &format!("name: {}", lab.name()))?;
-    store::fill_for(lab, workspace)?;
+    Ok(user)
+}
 
+fn run_up(user: User) -> Result<User> {
+    let lab = &user.host.lab;
+    store::fill_for(lab, lab.workspace())?;
     user.types("sudo regent up")?;
     equal(
         user.types("kubectl config current-context")?,
         format!("regent-{}\n", lab.name()),
     )?;
     Ok(user)
+}
+
+fn run_up_from_upstream(mut user: User) -> Result<User> {
+    user.upstream = Some(Mirror::for_init(&user.host.outside)?);
+    let user = run_up(user)?;
+    contains_all(
+        user.types("cat regent.lock")?,
+        &[
+            "registry.k8s.io/kube-proxy",
+            "quay.io/metallb/speaker",
+            "docker.io/rancher/",
+        ],
+    )?;
+    Ok(user)
+}
+
+pub fn the_file_from_init_comes_up(workspace: &Workspace) -> Result<User> {
+    run_up(run_init(workspace)?)
+}
+
+pub fn the_file_from_init_comes_up_from_upstream(workspace: &Workspace) -> Result<User> {
+    run_up_from_upstream(run_init(workspace)?)
+}
+
+/// The lab has the features of the file from `init`, but only one node, because it may be emulated.
+pub fn a_vm_comes_up_from_upstream(workspace: &Workspace) -> Result<User> {
+    const SLOWDOWN: u32 = 5;
+    slow_down(SLOWDOWN);
+    let user = run_init(workspace)?;
+    let lab = &user.host.lab;
+    lab.write(&format!(
+        "{ONE_NODE}addons: {{storage: true, loadBalancer: true}}\n"
+    ))?;
+    lab.edit(
+        "driver: lxc",
+        &format!("driver: qemu, slowdown: {SLOWDOWN}"),
+    )?;
+    run_up_from_upstream(user)
+}
+
+/// The pod's own request goes through egress, whereas its image came through the cache.
+pub fn a_pod_reaches_the_outside(user: &User) -> Result {
+    let _web = user
+        .host
+        .outside
+        .web(Side::Outside, "0.0.0.0:80", "outside")?;
+    let wget = "kubectl exec deployment/shop -- /busybox wget -q -O - http://www.example.test/";
+    equal(eventually(|| user.types(wget))?, "outside")
+}
+
+/// The verdict may be any, because its budgets would judge the emulator.
+pub fn a_check_measures_the_application(user: &User) -> Result {
+    user.host
+        .lab
+        .append("checks: [{name: shop, http: 'http://shop.default/', every: 1s, budget: 10s}]")?;
+    let verdict = judge(|| user.shell("sudo regent verify --json --during 'sleep 20'"))?;
+    let check = entry(&verdict["checks"], "name", "shop")?;
+    expect(check["held"] == true, check)
 }
 
 pub fn the_first_verdict_is_a_pass(user: &User) -> Result {
@@ -141,7 +216,8 @@ pub fn helm_installs_an_application(user: &mut User) -> Result {
     ))?;
     user.types("sudo regent up")?;
     user.types(&format!(
-        "helm install shop ./chart --set image={IMAGE} --wait --timeout 3m"
+        "helm install shop ./chart --set image={IMAGE} --wait --timeout {:?}",
+        slowed(Duration::from_secs(180))
     ))?;
     user.page = eventually(|| user.ask_by_port())?;
     equal(
@@ -160,7 +236,7 @@ pub fn a_loaded_image_starts_where_it_was_also_pulled(user: &User) -> Result {
     let overrides = json!({"spec": {"nodeName": lab.get("pods -l app=shop", "..spec.nodeName")?}});
     user.types(&format!(
         "kubectl run loaded --image=web:dev --overrides '{overrides}' --command -- /busybox sleep 600
-        kubectl wait --for=condition=Ready pod/loaded --timeout=60s"
+        kubectl wait --for=condition=Ready pod/loaded --timeout={:?}", slowed(Duration::from_secs(60))
     ))?;
     equal(
         lab.get("pod loaded", "..imageID")?,
@@ -181,11 +257,13 @@ pub fn the_application_survives_a_masters_power_cut(user: &User) -> Result {
 }
 
 pub fn stop_and_start_keep_the_data(user: &User) -> Result {
+    user.types("kubectl create configmap before-the-stop")?;
+    let stored = user.types("kubectl get configmaps --output name")?;
     user.types("sudo regent stop")?;
     expect(user.ask_by_port().is_err(), "no port of a stopped lab")?;
     user.types("sudo regent start")?;
     equal(&eventually(|| user.ask_by_port())?, &user.page)?;
-    user.types("kubectl get configmap after-the-cut").map(drop)
+    equal(user.types("kubectl get configmaps --output name")?, stored)
 }
 
 /// No context, no listener, and no file of root in her home.
@@ -201,10 +279,7 @@ pub fn down_leaves_the_user_nothing(user: &User) -> Result {
 
 pub fn the_next_lab_needs_no_registry(user: &mut User) -> Result {
     user.registry.stop();
-    user.host.lab.write(&format!(
-        "controlPlane: {{count: 1, endpoint: none, schedulable: true}}\nworkers: {{count: 0}}\n\
-         network: {{egress: true}}\nkubeconfig: {{context: true}}\n{REGISTRIES}"
-    ))?;
+    user.host.lab.write(&format!("{ONE_NODE}{REGISTRIES}"))?;
     user.types("sudo regent up")?;
     eventually(|| {
         user.types(&format!(

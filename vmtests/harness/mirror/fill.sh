@@ -2,7 +2,7 @@
 # Adds one Kubernetes release to the test mirror's directory. Skips what is there already.
 #
 # Usage: fill.sh MIRROR VERSION, with these variables:
-#   KUBERNETES                 the directory of conda-forge's binaries of that release
+#   KUBERNETES                 the directory of that release's binaries, and optionally of etcd-RELEASE and its tools
 #   NODE_ROOT                  a node's root file system from the store, for containerd, runc and the CNI plugins
 #   DEBIAN                     the URL of a Debian mirror, for the images' lowest layer and for etcd
 #   COREDNS, PAUSE             the store's binaries, which stand in for every version
@@ -65,13 +65,16 @@ debian() {
 	publish "$mirror/debian"
 }
 
-# etcd_binaries RELEASE: prints a directory with etcd, etcdctl and etcdutl that report this release. Unless Debian has it,
-# they are compiled from the newest module of the same minor version, so each further release costs only a link.
+# etcd_binaries RELEASE: prints a directory with etcd, etcdctl and etcdutl that report this release. Unless Debian or the
+# store has it, they are compiled from the newest module of the same minor version, so each further release costs only a link.
 etcd_binaries() {
 	local out=$mirror/etcd/$1 module name
 	[[ $("$mirror/debian/etcd/etcd" --version) != "etcd Version: $1"$'\n'* ]] || out=$mirror/debian/etcd
 	module=$(printf '%s\n' "$MODULES/etcd-${1%.*}".* | sort --version-sort | tail -n 1)
-	if [ ! -e "$out" ]; then
+	if [ ! -e "$out" ] && [ -e "$KUBERNETES/etcd-$1" ]; then
+		out=$work/etcd-$1
+		for name in etcd etcdctl etcdutl; do install -D "$KUBERNETES/$name-$1" "$out/$name" || return; done
+	elif [ ! -e "$out" ]; then
 		for name in server:etcd etcdctl:etcdctl etcdutl:etcdutl; do
 			CGO_ENABLED=0 GOTOOLCHAIN=local "$GO" -C "$module" build -buildvcs=false -trimpath \
 				'-gcflags=all=-dwarf=false -d=gcstart=512' -o "$work/etcd/${name#*:}" \
