@@ -45,13 +45,15 @@ pub enum Kind {
     Far,
     /// An emulated virtual machine in `NETWORK`. Its system needs a kernel.
     Emulated,
+    /// The same with KVM and in slowed time. It gets the directory `files` of the rack.
+    Workstation,
 }
 
 impl Server {
     /// Returns the address at which the other servers reach this one.
     pub fn address(&self) -> String {
         match self.kind {
-            Kind::Near | Kind::Emulated => format!("198.18.0.{}", self.number),
+            Kind::Near | Kind::Emulated | Kind::Workstation => format!("198.18.0.{}", self.number),
             Kind::Far => format!("198.18.1.{}", self.number),
         }
     }
@@ -158,6 +160,7 @@ impl Rack {
             Kind::Near => ("boot", "lan"),
             Kind::Far => ("boot", "far"),
             Kind::Emulated => ("emulate", "lan"),
+            Kind::Workstation => ("workstation", "lan"),
         };
         let (tree, number) = (system.installed()?, server.number.to_string());
         self.call(verb, server, &[tree.as_str(), &number, bridge])?;

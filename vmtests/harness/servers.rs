@@ -120,7 +120,7 @@ impl Servers {
             kind,
         };
         // Listing a machine's files would take minutes under emulation.
-        if self.rack.start(&server, system)? && !matches!(kind, Kind::Emulated) {
+        if self.rack.start(&server, system)? && matches!(kind, Kind::Near | Kind::Far) {
             self.rack.on(&server, IS_USED)?;
             self.remember_one(&server)?;
         }

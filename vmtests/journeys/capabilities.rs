@@ -39,11 +39,12 @@ macro_rules! capabilities {
 
 capabilities! {
     "Platforms" {
-        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2, and manually on Debian 13 with v2 and AppArmor. CPU weights ran on v1 only. Loading `br_netfilter` from a container ran only against a stand-in.";
+        Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2. CPU weights were checked on v1 only.";
+        Workstation, Real, "A host with systemd, cgroup v2, AppArmor, Docker and its own libvirt", "An emulated Debian 13, not real hardware and not Ubuntu. The Debian package, one control-plane node, one worker and a reboot; no verdict.";
         Machines, Real, "Virtual machines without Kubernetes", "Emulated.";
         ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
         MachineFeatures, Real, "Egress, the image cache, `load`, ports, add-ons, `stop` and checks on a virtual machine", "One emulated node, with the mirror's images.";
-        Kvm, Never, "KVM";
+        Kvm, StandIn, "KVM", "On an emulated processor, `doctor` boots its test guest and libvirt starts a node, which is paused at once. No cluster has run under KVM.";
         SharedLibvirt, Real, "The system's libvirt";
         RemoteLibvirt, StandIn, "libvirt on another host", "A second daemon on the same machine, and a script for `ssh`.";
         Debian, Real, "Debian 12 and 13 on servers", "The servers are system containers.";
@@ -52,7 +53,7 @@ capabilities! {
         Rhel, StandIn, "The RHEL family on servers", "A Debian without dpkg, and scripts for `rpm`, `dnf` and `restorecon`.";
         Arm64, StandIn, "arm64 servers", "Only their downloads. No source build for arm64 has run.";
         Hardware, Never, "Real server hardware";
-        HostedCi, Never, "The workflows for GitHub and GitLab", "The long suite lints them, and runs `failover.sh` without its installation and its cache.";
+        HostedCi, StandIn, "The workflows for GitHub and GitLab", "Never on those services, and without a cache. In Docker, `failover.sh` installs regent and creates a lab. The long suite runs its matrix, and lints the workflows.";
     }
     "Sources and versions" {
         SourceBuild, Real, "A source build of the default version";

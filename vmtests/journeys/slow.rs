@@ -6,7 +6,7 @@ use crate::scenarios::on_servers::{existing, stock_vm};
 use crate::scenarios::{
     application, baseline, basics, checks, egress, external_etcd, failover, failpoints,
     first_half_hour, lifecycle, load_balancers, matrix, operations, quorum, remote_host, safety,
-    slowed_machines, tuning, versions, virtual_machines,
+    slowed_machines, tuning, versions, virtual_machines, workstation,
 };
 
 /// Journeys of release checks alone. The others are steps of the long suite's journeys.
@@ -114,6 +114,16 @@ pub fn release_checks() -> Vec<Journey> {
         journey! { "three-vms", 75 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Release(slowed_machines::three_control_plane_vms_lose_their_leader).alone(),
+        },
+        journey! { "workstation", 45 minutes, Sequential,
+            Fixture(workstation::a_workstation_boots),
+            Release(workstation::the_installed_package_finds_kvm).alone(),
+            Release(workstation::libvirt_starts_a_kvm_domain_under_apparmor, Kvm).alone(),
+            Release(workstation::a_lab_comes_up_beside_docker, Workstation).alone(),
+            Release(workstation::pods_reach_each_other_and_resolve_outside_names).alone(),
+            Release(workstation::a_reboot_does_not_wait_for_the_lab).alone(),
+            Release(workstation::start_brings_the_data_back_after_the_reboot).alone(),
+            Release(workstation::the_ci_example_gives_pods_dns, HostedCi).alone(),
         },
         journey! { "stock-vm", 25 minutes, Sequential,
             Fixture(stock_vm::a_stock_debian_vm_boots),

@@ -45,3 +45,4 @@ pub mod tuning;
 pub mod versions;
 pub mod virtual_machines;
 pub mod workload_impact;
+pub mod workstation;

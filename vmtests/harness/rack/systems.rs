@@ -58,6 +58,28 @@ pub const WITH_A_KERNEL: System = System {
     script: "chroot . systemctl enable systemd-networkd",
 };
 
+/// Debian 13 as on a developer's laptop, with the dependencies of regent's package and the user `ada`.
+pub const WORKSTATION: System = System {
+    suite: "trixie",
+    more: "apparmor apt dnsmasq-base docker-cli docker.io initramfs-tools libpam-systemd libvirt-clients libvirt-daemon-driver-lxc \
+        libvirt-daemon-system linux-image-amd64 mmdebstrap qemu-system-x86 qemu-utils slirp4netns systemd-resolved zstd",
+    script: r#"
+chroot . systemctl enable systemd-networkd
+chroot . useradd --create-home ada
+printf '%s\n' 'Defaults env_keep += "REGENT_SOURCE"' 'ada ALL = NOPASSWD: ALL' >etc/sudoers.d/ada
+echo 'L+ /etc/resolv.conf - - - - /run/systemd/resolve/stub-resolv.conf' >etc/tmpfiles.d/a-stub.conf
+echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
+rm -f etc/apt/sources.list etc/apt/sources.list.d/*; mkdir -p var/cache/apt var/lib/apt/lists
+"#,
+};
+
+/// The image of a CI job. A rack reaches no Debian mirror, so it has what `examples/ci/failover.sh` would download.
+pub const CI_IMAGE: System = System {
+    suite: "trixie",
+    more: "apt dnsmasq-base golang-go libvirt-daemon libvirt-daemon-driver-lxc mmdebstrap slirp4netns zstd",
+    script: WITH_BARE_APT.script,
+};
+
 /// Debian 13 with an NFS server that needs no kernel module.
 pub const NFS_SERVER: System = System {
     suite: "trixie",
@@ -94,7 +116,7 @@ echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 
 impl System {
     /// Returns the root filesystem. It is installed once, and kept between runs.
-    pub(super) fn installed(&self) -> Result<Utf8PathBuf> {
+    pub fn installed(&self) -> Result<Utf8PathBuf> {
         let (suite, install) = (self.suite, include_str!("../../rack/install"));
         let made_of = [suite, self.more, self.script, install].join("\n");
         let kept = Utf8Path::new(CACHE).join("systems");
