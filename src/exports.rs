@@ -165,8 +165,8 @@ pub mod clients {
         pub use regent_clients::kubernetes::{
             Access, Fate, Founded, HostedPod, KubeadmSettings, Kubernetes, KubernetesError,
             LabelsAndTaints, Lease, Leaving, Named, NodeStatus, PodStatus, RemovedApi, Rollout,
-            addressed, authority, brings_network, certificate_ended, examine, patiently, server,
-            trusted, whole,
+            addressed, authority, brings_network, certificate_ended, examine,
+            retry_within as patiently, server, trusted, whole,
         };
     }
 }

@@ -60,7 +60,7 @@ pub use peers::Peers;
 pub use pinned_clients::PinnedClient;
 pub use placement::{HeldLease, PlacedPod, PodQuery};
 pub use removed::RemovedApi;
-pub use retry::patiently;
+pub use retry::{API_RETRY_TIMEOUT, retry, retry_within};
 pub use status::{NodeStatus, PodStatus, Rollout};
 
 use std::collections::BTreeMap;

@@ -15,4 +15,5 @@ pub mod node_time;
 pub mod program;
 pub mod sha256;
 pub mod text;
+pub mod wait;
 pub mod xml;

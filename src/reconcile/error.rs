@@ -14,6 +14,7 @@ use regent_model::config::yaml;
 use regent_model::event::{by_cause, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::Change;
+use regent_model::wait::Late;
 use regent_store::image::{ImageError, LockError};
 
 use crate::actions::connectivity::Link;
@@ -247,6 +248,12 @@ fn lines<T: ToString>(all: &[T]) -> String {
 }
 
 impl ReconcileError {
+    /// The error for an etcd member that has not caught up.
+    pub(crate) fn behind(node: &NodeName, Late { after, last }: Late) -> Self {
+        let node = node.clone();
+        Self::Behind { node, after, last }
+    }
+
     /// Whether the cluster stayed unhealthy with an etcd member that does not vote or answer, while etcd has a quorum.
     #[doc(hidden)]
     pub fn has_unhealthy_etcd_member(&self) -> bool {

@@ -23,7 +23,6 @@ mod peers;
 mod plan_tests;
 mod planner;
 pub mod preflight;
-mod wait;
 
 pub use actions::connectivity::Link;
 pub use actions::control_plane::member;

@@ -20,7 +20,7 @@ pub(super) use scope::Operation;
 
 use std::time::{Duration, Instant};
 
-use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, retry_within};
 use regent_infra::provider::DomainState;
 use regent_infra::site::{Site, SkippableCheck};
 use regent_model::event::{Event, by_cause, chain};
@@ -195,7 +195,7 @@ async fn connect(site: &Site, is_off: bool) -> Result<(Kubernetes, Vec<NodeStatu
     }
     let connected = async {
         let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-        let nodes = patiently(API_RETRY, || kubernetes.nodes()).await?;
+        let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
         Ok((kubernetes, nodes))
     };
     connected
@@ -210,7 +210,7 @@ async fn check_workloads(
     scope: &Scope<'_>,
 ) -> Result<Report, KubernetesError> {
     let inventory = match scope.is_disruptive() {
-        true => patiently(API_RETRY, || kubernetes.inventory()).await?,
+        true => retry_within(API_RETRY, || kubernetes.inventory()).await?,
         false => Default::default(),
     };
     let mut report = drains::check(&inventory, scope);

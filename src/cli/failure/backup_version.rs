@@ -37,7 +37,7 @@ impl RestoreSteps<'_> {
     fn steps(&self, version: KubernetesVersion) -> Vec<String> {
         let mut steps = Vec::new();
         if self.lab_exists {
-            let consent = match self.plan.may_be_somebodys() {
+            let consent = match self.plan.may_be_adopted() {
                 true => format!(" --i-know-this-is {}", self.plan.cluster),
                 false => String::new(),
             };

@@ -75,7 +75,7 @@ impl Named {
     pub fn fits(&self, plan: &Plan) -> bool {
         let planned = Self::of(plan);
         let is_local = |named: &Option<String>| {
-            plan.may_be_somebodys() && named.as_deref().is_some_and(is_loopback)
+            plan.may_be_adopted() && named.as_deref().is_some_and(is_loopback)
         };
         let is_as_found = |named| plan.endpoint == Endpoint::None && is_local(named);
         let is_needless =

@@ -87,12 +87,22 @@ pub(super) fn again() -> Retry {
 /// How long a starting API server may answer 403, until it has loaded the RBAC rules.
 const RBAC_WARM_UP: Duration = Duration::from_secs(5);
 
+/// How long a request is retried while the load balancer catches up. haproxy sees a server come up within 2 s.
+pub const API_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// [`retry_within`] for [`API_RETRY_TIMEOUT`].
+pub fn retry<T>(
+    request: impl AsyncFn() -> Result<T, KubernetesError>,
+) -> impl Future<Output = Result<T, KubernetesError>> {
+    retry_within(API_RETRY_TIMEOUT, request)
+}
+
 /// Retries a request for up to `limit` while no API server answers, and for a few seconds after a 403. Any other error
 /// is returned at once.
 ///
 /// # Errors
 /// The error of the last try.
-pub async fn patiently<T>(
+pub async fn retry_within<T>(
     limit: Duration,
     ask: impl AsyncFn() -> Result<T, KubernetesError>,
 ) -> Result<T, KubernetesError> {
@@ -127,7 +137,7 @@ mod tests {
             });
             std::future::ready(failed.map_or(Ok(()), Err))
         };
-        let told = patiently(Duration::from_secs(60), ask).await;
+        let told = retry_within(Duration::from_secs(60), ask).await;
         (times.get(), told.is_ok())
     }
 

@@ -159,7 +159,7 @@ fn for_kube_proxy(machine: &Machine, plan: &Plan) -> Option<State> {
     match version.minor {
         _ if !uses_nft || plan.sources.source == Source::Build => None,
         // The plan does not know an adopted cluster's mode.
-        ..=32 if !plan.may_be_somebodys() => Some(missing(what, REMEDY)),
+        ..=32 if !plan.may_be_adopted() => Some(missing(what, REMEDY)),
         ..=35 => Some(doubtful(what, REMEDY)),
         _ => None,
     }

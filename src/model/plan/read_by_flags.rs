@@ -73,8 +73,13 @@ pub fn is_plain(path: &Utf8Path) -> bool {
 impl Plan {
     /// Whether the cluster may have been adopted. It then has settings that `cluster.yaml` lacks, and pulls images from
     /// its own registries.
-    pub fn may_be_somebodys(&self) -> bool {
+    pub fn may_be_adopted(&self) -> bool {
         self.nodes.iter().any(|node| node.machine.is_some()) && self.network.cni.is_users()
+    }
+
+    /// The released name of [`may_be_adopted`](Self::may_be_adopted).
+    pub fn may_be_somebodys(&self) -> bool {
+        self.may_be_adopted()
     }
 }
 

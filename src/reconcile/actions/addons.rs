@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use regent_clients::kubernetes::{
-    Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently,
+    Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, retry,
 };
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
@@ -19,7 +19,6 @@ use regent_store::image::{self, NodeImage};
 use serde_json::{Value, json};
 
 use crate::ReconcileError;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 
 pub(crate) use replicas::replicas;
 use replicas::replicas_now;
@@ -43,7 +42,7 @@ pub(crate) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
     match dns {
         // The owner has pinned CoreDNS to some nodes, so one replica per node could not be scheduled.
         Some(dns) if dns.pinned => {}
-        Some(dns) if plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? => {
+        Some(dns) if plan.may_be_adopted() && kubernetes.is_autoscaled(COREDNS).await? => {
             let open = replicas(plan).saturating_sub(closed);
             let patch = autoscaled_patch(plan, open, dns.wanted);
             kubernetes.patch_deployment(COREDNS, patch).await?;
@@ -82,7 +81,7 @@ async fn prefer_own_node(
     let is_own_lab = !Capabilities::of(plan).existing_servers && !plan.network.stands_in;
     let spec = routing(oldest, is_own_lab.then_some(is_on_every_node));
     // An adopted cluster's DNS Service may have another name, and is then left alone.
-    if !spec.is_empty() && (!plan.may_be_somebodys() || kubernetes.has_service(SERVICE).await?) {
+    if !spec.is_empty() && (!plan.may_be_adopted() || kubernetes.has_service(SERVICE).await?) {
         kubernetes
             .patch_service(SERVICE, json!({ "spec": spec }))
             .await?;
@@ -216,14 +215,11 @@ pub(crate) async fn upgrade(
     kubernetes: &Kubernetes,
 ) -> Result<(), ReconcileError> {
     let plan = &site.plan;
-    let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
+    let founded = retry(|| kubernetes.founded()).await?;
     if plan.kubernetes.minor == 34 {
         // The cluster may come from a version without this setting.
-        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
-        patiently(API_RETRY_TIMEOUT, || {
-            prefer_own_node(plan, kubernetes, &nodes, false)
-        })
-        .await?;
+        let nodes = retry(|| kubernetes.nodes()).await?;
+        retry(|| prefer_own_node(plan, kubernetes, &nodes, false)).await?;
     }
     let outdated = outdated(plan, &founded.addons);
     let patch = |addon: &str| {
@@ -232,10 +228,7 @@ pub(crate) async fn upgrade(
         Some(json!({ "spec": { "template": { "spec": { "containers": containers } } } }))
     };
     if let Some(patch) = patch(COREDNS) {
-        patiently(API_RETRY_TIMEOUT, || {
-            kubernetes.patch_deployment(COREDNS, patch.clone())
-        })
-        .await?;
+        retry(|| kubernetes.patch_deployment(COREDNS, patch.clone())).await?;
     }
     let Some(patch) = patch(PROXY) else {
         return Ok(());
@@ -245,7 +238,7 @@ pub(crate) async fn upgrade(
     loop {
         // Repeating the patch changes nothing, and returns the rollout's status.
         let apply = || kubernetes.patch_daemons(PROXY, patch.clone());
-        let rollout = patiently(API_RETRY_TIMEOUT, apply).await?;
+        let rollout = retry(apply).await?;
         if rollout.complete() {
             return Ok(());
         }

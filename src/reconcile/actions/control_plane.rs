@@ -18,7 +18,9 @@ use regent_model::plan::render::kubeadm::{
     CertificateKey, DISCOVERY, InitSecrets, JoinSecrets, Token, discovery,
 };
 use regent_model::plan::{NodePlan, NodeRole};
+use regent_model::wait;
 
+use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{
     control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd,
@@ -27,7 +29,6 @@ use crate::actions::{
 use crate::lookup::{api_server, holds, kept, planned, read_pki_files, session};
 use crate::observe::state::kubeadm::{ETCD_CLIENT, whole};
 use crate::operations::adopted;
-use crate::{ReconcileError, wait};
 
 /// The admin kubeconfig.
 pub(crate) const ADMIN: &str = "/etc/kubernetes/admin.conf";

@@ -1,7 +1,7 @@
 //! Copies files that a cluster's owner has put on its nodes to a node that joins.
 
 use camino::Utf8Path;
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::config::ExtraArgs;
@@ -10,7 +10,6 @@ use regent_model::plan::Layout;
 
 use crate::ReconcileError;
 use crate::actions::control_plane;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::lookup::session;
 use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
@@ -26,7 +25,7 @@ pub(crate) async fn copy_control_plane_files(
         return Ok(());
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut paths = patiently(API_RETRY_TIMEOUT, || kubernetes.read_by_servers()).await?;
+    let mut paths = retry(|| kubernetes.read_by_servers()).await?;
     paths.extend(custom_pki_files(&site.plan.layout, &site.plan.extra_args));
     if paths.is_empty() {
         return Ok(());
@@ -93,7 +92,7 @@ pub(crate) async fn copy_registry_settings(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    if !site.plan.may_be_somebodys() {
+    if !site.plan.may_be_adopted() {
         return Ok(());
     }
     let member = control_plane::member(site).await?;

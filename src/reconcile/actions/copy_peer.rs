@@ -5,7 +5,7 @@ mod images;
 
 use std::collections::BTreeSet;
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::provider::HostSettings;
 use regent_infra::site::Site;
@@ -16,7 +16,6 @@ use regent_model::sha256::Sha256;
 use serde_json::Value;
 
 use self::configuration::{Amendment, PATCHES};
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{host, kubeadm};
 use crate::lookup::session;
 use crate::peers::images::Purpose;
@@ -78,7 +77,7 @@ impl Source {
             return Ok(None);
         }
         let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-        let cluster = patiently(API_RETRY_TIMEOUT, || Cluster::read(&kubernetes)).await?;
+        let cluster = retry(|| Cluster::read(&kubernetes)).await?;
         let found = peers::find(site, node, &cluster.nodes).await;
         let copy = PeerCopy::read(site, &site.plan, &cluster, Server::Node(node), &found).await?;
         Ok(copy.map(|copy| Self { cluster, copy }))

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use regent_clients::kubernetes::{KubeadmSettings, Kubernetes, KubernetesError, patiently};
+use regent_clients::kubernetes::{
+    API_RETRY_TIMEOUT, KubeadmSettings, Kubernetes, KubernetesError, retry,
+};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::{Event, chain};
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::render::kubeadm::JoinSecrets;
+use regent_model::wait;
 use regent_store::image::NodeImage;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::actions::force_new_cluster::Survivor;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::worker_joins::WorkerJoins;
 use crate::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
@@ -27,7 +29,7 @@ use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::OpenedBackup;
 use crate::operations::{rotate, upgrade};
-use crate::{Action, ReconcileError, lookup, preflight, wait};
+use crate::{Action, ReconcileError, lookup, preflight};
 
 /// Observes a site and performs actions on it. Holds the state that the actions of one run share.
 pub(crate) struct Reconciler<'a> {
@@ -275,7 +277,7 @@ impl<'a> Reconciler<'a> {
             }
             Action::Stay(node) => {
                 let kubernetes = self.kubernetes().await?;
-                Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.stay(node.as_str())).await?)
+                Ok(retry(|| kubernetes.stay(node.as_str())).await?)
             }
             Action::Connectivity => connectivity::check(site).await,
             Action::Authority(node) => control_plane::create_ca(site, node).await,
@@ -294,7 +296,7 @@ impl<'a> Reconciler<'a> {
             Action::Configuration => {
                 let told = KubeadmSettings::of(&site.plan)?;
                 let kubernetes = self.kubernetes().await?;
-                Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.tell(&told, &site.plan)).await?)
+                Ok(retry(|| kubernetes.tell(&told, &site.plan)).await?)
             }
             Action::Upgrade(node) => {
                 let kubernetes = self.kubernetes().await?;

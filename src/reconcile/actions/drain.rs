@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use regent_clients::kubernetes::{
-    Fate, HostedPod, Kubernetes, KubernetesError, Leaving, NodeStatus, patiently,
+    Fate, HostedPod, Kubernetes, KubernetesError, Leaving, NodeStatus, retry,
 };
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
@@ -13,7 +13,7 @@ use regent_model::node_time;
 use regent_model::plan::{NodeRole, Plan};
 
 use crate::ReconcileError;
-use crate::actions::load_balancer::{self, API_RETRY_TIMEOUT};
+use crate::actions::load_balancer;
 use crate::lookup::{holds, known};
 use crate::operations::adopted;
 
@@ -43,10 +43,7 @@ pub(crate) async fn drain(
     // Lingering pods finish meanwhile.
     stop_control_plane(site, kubernetes, node).await?;
     wait_for_endpoint_propagation(kubernetes, node, began).await;
-    Ok(patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.leave(node.as_str(), Leaving::Drained)
-    })
-    .await?)
+    Ok(retry(|| kubernetes.leave(node.as_str(), Leaving::Drained)).await?)
 }
 
 /// Closes the remaining watches, so that their clients move to another API server. Once the node's etcd member is
@@ -123,19 +120,16 @@ pub(crate) async fn evicted(
     node: &NodeName,
     timeout: Option<Duration>,
 ) -> Result<bool, ReconcileError> {
-    let lost = lost(&patiently(API_RETRY_TIMEOUT, || kubernetes.hosted(node.as_str())).await?);
+    let lost = lost(&retry(|| kubernetes.hosted(node.as_str())).await?);
     if !lost.is_empty() {
         return Err(ReconcileError::WouldLose {
             node: node.clone(),
             pods: lost,
         });
     }
-    patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.leave(node.as_str(), Leaving::Draining)
-    })
-    .await?;
+    retry(|| kubernetes.leave(node.as_str(), Leaving::Draining)).await?;
     let evicting = Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
-    let found = patiently(API_RETRY_TIMEOUT, || kubernetes.hosted(node.as_str())).await?;
+    let found = retry(|| kubernetes.hosted(node.as_str())).await?;
     let began = Instant::now();
     let mut deadline = Deadline::new(timeout, &found);
     let mut unready = None;
@@ -148,7 +142,7 @@ pub(crate) async fn evicted(
         if left.is_empty() {
             return Ok(true);
         }
-        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+        let nodes = retry(|| kubernetes.nodes()).await?;
         let ready = |known: &NodeStatus| known.name == node.as_str() && known.ready;
         if nodes.iter().any(ready) {
             unready = None;
@@ -236,14 +230,11 @@ async fn stop_control_plane(
     let output = session.script(stop).run().await?;
     if output.contains("ended") {
         // If this fails, the other nodes wait until the leases expire.
-        let _ = patiently(API_RETRY_TIMEOUT, || {
-            kubernetes.release_leases(node.as_str())
-        })
-        .await;
+        let _ = retry(|| kubernetes.release_leases(node.as_str())).await;
     }
     let began = Instant::now();
     // This request may itself use a connection to the API server that is stopping.
-    let servers = || patiently(API_RETRY_TIMEOUT, || kubernetes.servers());
+    let servers = || retry(|| kubernetes.servers());
     let address = planned.address.to_string();
     // Only in-cluster clients depend on this, so a timeout is no error.
     while servers().await?.contains(&address) && node_time::since(began) < LEAVE_SERVICE_TIMEOUT {

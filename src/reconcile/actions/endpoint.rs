@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use camino::Utf8DirEntry;
-use regent_clients::kubernetes::{KubeadmSettings, Kubernetes, patiently, server};
+use regent_clients::kubernetes::{API_RETRY_TIMEOUT, KubeadmSettings, Kubernetes, retry, server};
 use regent_infra::node::{script_file, sending};
 use regent_infra::site::Site;
 use regent_model::file;
@@ -13,12 +13,12 @@ use regent_model::name::NodeName;
 use regent_model::plan::NodeRole;
 use regent_model::plan::render::backup::{etcd_for, pack_for};
 use regent_model::plan::render::kubeadm::ASIDE;
+use regent_model::wait;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::ReconcileError;
 use crate::actions::{endpoint_reachability, renew, shell};
 use crate::lookup::{planned, session};
 use crate::observe::observe_etcd;
-use crate::{ReconcileError, wait};
 
 /// The pause between two requests to a load balancer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -145,9 +145,9 @@ pub(crate) async fn repoint(site: &Site, node: &NodeName) -> Result<(), Reconcil
 /// done.
 pub(crate) async fn announce(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let server = server(&site.plan);
-    patiently(API_RETRY_TIMEOUT, || kubernetes.point_to(&server)).await?;
+    retry(|| kubernetes.point_to(&server)).await?;
     let place = KubeadmSettings::place(&site.plan)?;
-    Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.tell(&place, &site.plan)).await?)
+    Ok(retry(|| kubernetes.tell(&place, &site.plan)).await?)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 use regent_clients::etcd::client_address;
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::lab::Record;
 use regent_infra::node::NodeFile;
 use regent_infra::provider::Capabilities;
@@ -16,17 +16,18 @@ use regent_model::config::Architecture;
 use regent_model::event::{Events, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_model::wait;
 use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
 use tokio::sync::Mutex;
 
-use crate::actions::load_balancer::{self, API_RETRY_TIMEOUT};
+use crate::actions::load_balancer;
 use crate::actions::{images, in_place, kubeadm};
 use crate::lookup::session;
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
 use crate::operations::{rotate, upgrade};
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 
@@ -231,7 +232,7 @@ async fn pending_for_upgrade(
 /// Whether kubeadm's configuration pins etcd's image, so that neither a new node nor a merged manifest upgrades etcd.
 async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
-    let configuration = patiently(API_RETRY_TIMEOUT, || api.cluster_configuration()).await?;
+    let configuration = retry(|| api.cluster_configuration()).await?;
     let tag = configuration["etcd"]["local"]["imageTag"].as_str();
     Ok(tag.is_some_and(|tag| !tag.is_empty()))
 }

@@ -13,12 +13,13 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 use regent_model::plan::render::kubeadm::etcd_member;
+use regent_model::wait;
 
+use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{control_plane, etcd_data, etcd_patch, shell};
 use crate::lookup::{kept, planned, session};
 use crate::observe::{ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix};
-use crate::{ReconcileError, wait};
 
 /// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
 const CERTIFICATE_PHASES: [&str; 4] = [
@@ -135,7 +136,7 @@ async fn until<T>(
     attempt: impl AsyncFn() -> Result<T, String>,
 ) -> Result<T, ReconcileError> {
     let done = wait::until(limit, PAUSE, attempt).await;
-    done.map_err(|late| late.behind(node))
+    done.map_err(|late| ReconcileError::behind(node, late))
 }
 
 /// Where a member's data comes from.

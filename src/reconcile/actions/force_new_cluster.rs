@@ -104,7 +104,7 @@ pub async fn restore(
     let is_foreign = |backup: &OpenedBackup| backup.about.cluster != site.plan.cluster;
     run.backup = backup;
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
-    if in_twin || (site.plan.may_be_somebodys() && run.backup.is_some()) {
+    if in_twin || (site.plan.may_be_adopted() && run.backup.is_some()) {
         lab_services::ensure(site).await?;
         reconcile_until_api_answers(&run, recorded(site)?.as_ref()).await?;
         match in_twin {

@@ -26,6 +26,7 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::render::kubeadm::upgrade_arguments;
 use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_model::wait;
 use regent_store::image::{self, NodeImage};
 use tokio::sync::Mutex;
 
@@ -38,7 +39,7 @@ use crate::observe::observe_etcd;
 use crate::operations::adopted::LENT;
 use crate::operations::backup::BACK_UP_SOON;
 use crate::operations::{adopted, upgrade};
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 /// The tools that must match the version of the node's data and cluster. Workers only use the first.
 const TOOLS: &[&str] = &["kubeadm", "kubectl", "etcdctl", "etcdutl"];

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use regent_clients::kubernetes::{Kubernetes, KubernetesError, patiently};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, retry};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::node_time;
@@ -14,7 +14,6 @@ use regent_model::plan::{Addon, Plan};
 use regent_model::sha256::Sha256;
 use serde_json::Value;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::observe::addons::{describe, installed, pending, record, recorded};
 use crate::{ReconcileError, Refusal, fingerprint};
 
@@ -27,8 +26,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// interrupted run can go on in either direction.
 pub(crate) async fn reconcile(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let plan = &site.plan;
-    let installed = patiently(API_RETRY_TIMEOUT, || installed(plan, kubernetes)).await?;
-    let mut fingerprints = patiently(API_RETRY_TIMEOUT, || recorded(kubernetes)).await?;
+    let installed = retry(|| installed(plan, kubernetes)).await?;
+    let mut fingerprints = retry(|| recorded(kubernetes)).await?;
     let pending = pending(plan, &installed);
     for addon in &pending {
         let previous = fingerprints.insert(addon.name().to_owned(), String::new());
@@ -56,8 +55,8 @@ async fn save(
 ) -> Result<(), ReconcileError> {
     let record = record(fingerprints);
     match fingerprints.is_empty() {
-        true => retry(&record, || kubernetes.delete_object(&record)).await,
-        false => retry(&record, || kubernetes.apply(&record)).await,
+        true => retry_for_object(&record, || kubernetes.delete_object(&record)).await,
+        false => retry_for_object(&record, || kubernetes.apply(&record)).await,
     }
 }
 
@@ -76,7 +75,7 @@ async fn refuse_foreign_objects(
         )
     });
     for object in objects {
-        let stored = retry(&object, || kubernetes.stored(&object)).await?;
+        let stored = retry_for_object(&object, || kubernetes.stored(&object)).await?;
         if stored.is_some_and(|stored| !belongs_to(&stored, addon)) {
             return Err(ReconcileError::Refused(vec![Refusal {
                 node: None,
@@ -123,7 +122,7 @@ async fn install(plan: &Plan, kubernetes: &Kubernetes, addon: Addon) -> Result<(
                 }
             }
         };
-        retry(&object, apply).await?;
+        retry_for_object(&object, apply).await?;
     }
     Ok(())
 }
@@ -138,9 +137,9 @@ fn random_key() -> Result<String, ReconcileError> {
 /// Deletes the add-on's own objects. Volumes, claims and Services are the user's, and stay.
 async fn remove(site: &Site, kubernetes: &Kubernetes, addon: Addon) -> Result<(), ReconcileError> {
     for object in objects(&site.plan, addon).iter().rev() {
-        let stored = retry(object, || kubernetes.stored(object)).await?;
+        let stored = retry_for_object(object, || kubernetes.stored(object)).await?;
         if stored.is_some_and(|stored| belongs_to(&stored, addon)) {
-            retry(object, || kubernetes.delete_object(object)).await?;
+            retry_for_object(object, || kubernetes.delete_object(object)).await?;
         }
     }
     match addon {
@@ -156,7 +155,7 @@ async fn remove(site: &Site, kubernetes: &Kubernetes, addon: Addon) -> Result<()
 }
 
 /// Repeats a request about `object` while its error may pass.
-async fn retry<T, F: Future<Output = Result<T, KubernetesError>>>(
+async fn retry_for_object<T, F: Future<Output = Result<T, KubernetesError>>>(
     object: &Value,
     request: impl Fn() -> F,
 ) -> Result<T, ReconcileError> {

@@ -6,11 +6,12 @@ use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
+use regent_model::wait;
 
+use crate::ReconcileError;
 use crate::actions::addons;
 use crate::control_loop::recorded;
 use crate::lookup::planned;
-use crate::{ReconcileError, wait};
 
 /// CoreDNS rolls out node by node, each within seconds.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);

@@ -42,9 +42,6 @@ fn reload(plan: &Plan, node: &NodePlan) -> String {
 /// haproxy answers on its socket in milliseconds.
 const HAPROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an API request is retried while the load balancer catches up. haproxy sees a server come up within 2 s.
-pub(crate) const API_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Returns haproxy's server statistics on `node`, as CSV.
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {
     let socket = Balancer::of(&known(site, node)?).socket;

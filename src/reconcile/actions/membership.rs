@@ -6,7 +6,7 @@ mod stream;
 use std::time::{Duration, Instant};
 
 use regent_clients::etcd;
-use regent_clients::kubernetes::{self, Kubernetes, patiently};
+use regent_clients::kubernetes::{self, Kubernetes, retry};
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
@@ -14,15 +14,15 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
+use regent_model::wait;
 
+use crate::ReconcileError;
 use crate::actions::kubeadm::{self, Spare};
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{control_plane, etcd_data, load_balancer};
 use crate::lookup::{kept, known, leaving, planned, session};
 use crate::observe::state::{Etcd, Stage};
 use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
 use crate::operations::{adopted, backup};
-use crate::{ReconcileError, wait};
 
 /// etcd refuses membership changes until all members have been connected for 5 s.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -237,18 +237,15 @@ pub(crate) async fn delete_node(
     {
         return Ok(());
     }
-    patiently(API_RETRY_TIMEOUT, async || {
+    retry(async || {
         kubernetes.release_leases(node.as_str()).await?;
         kubernetes.delete_node(node.as_str()).await
     })
     .await?;
     // If this fails, the garbage collector deletes the pods.
-    let _ = patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.forget_daemons(node.as_str())
-    })
-    .await;
+    let _ = retry(|| kubernetes.forget_daemons(node.as_str())).await;
     let gone = wait::until(FINALIZER_TIMEOUT, Duration::from_millis(500), async || {
-        let held = patiently(API_RETRY_TIMEOUT, || kubernetes.holds_node(node.as_str()));
+        let held = retry(|| kubernetes.holds_node(node.as_str()));
         let held = held.await.map_err(|error| chain(&error))?;
         match held.is_empty() {
             true => Ok(()),

@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use regent_clients::kubernetes::{
-    JOINING, Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently,
-};
+use regent_clients::kubernetes::{JOINING, Kubernetes, LabelsAndTaints, NodeStatus, Peers, retry};
 use regent_infra::lab::Record;
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
@@ -17,11 +15,11 @@ use regent_model::event::{abridged, chain};
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
+use regent_model::wait;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::serving;
 use crate::lookup::planned;
-use crate::{Outcome, ReconcileError, wait};
+use crate::{Outcome, ReconcileError};
 
 /// The interval of checks for a joining node's Node.
 const POLL: Duration = Duration::from_millis(100);
@@ -38,7 +36,7 @@ pub(crate) async fn remember(
     kubernetes: &Kubernetes,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+    let nodes = retry(|| kubernetes.nodes()).await?;
     remember_from(site, nodes, node)
 }
 
@@ -84,7 +82,7 @@ pub(crate) async fn inherit(site: &Site, node: &NodeName) -> Result<(), Reconcil
         return record(site, node, settings);
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await;
+    let nodes = retry(|| kubernetes.nodes()).await;
     let nodes = nodes.unwrap_or_else(|error| {
         site.events.warn(format!(
             "{node} joins with kubeadm's default labels and taints, whatever its peers have: {}",
@@ -287,10 +285,7 @@ async fn patch(
     for key in settings.invalid_at(planned(site, node)?.address) {
         settings.annotations.remove(&key);
     }
-    Ok(patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.give_back(node, &settings, &plans)
-    })
-    .await?)
+    Ok(retry(|| kubernetes.give_back(node, &settings, &plans)).await?)
 }
 
 /// Tells the user about applied settings that they may not expect.
@@ -336,7 +331,7 @@ pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     }
     let mut ready = BTreeSet::new();
     if !registered.is_empty() {
-        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+        let nodes = retry(|| kubernetes.nodes()).await?;
         // Nodes that were added together lack the same things, so each is compared with the older ones.
         let added = registered.iter().filter(|(_, added)| *added);
         let added: BTreeSet<_> = added.map(|(node, _)| node.name.as_str()).collect();

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::Plan;
+use regent_model::wait;
 use serde_json::json;
 
 use super::addons::{self, COREDNS};
-use super::load_balancer::API_RETRY_TIMEOUT;
-use crate::{Outcome, ReconcileError, wait};
+use crate::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -28,10 +28,7 @@ pub(crate) async fn ensure(
         return Ok(Outcome::Unchanged);
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let patched = patiently(API_RETRY_TIMEOUT, || {
-        addons::patch_corefile(plan, &kubernetes)
-    })
-    .await?;
+    let patched = retry(|| addons::patch_corefile(plan, &kubernetes)).await?;
     if !patched && !switched {
         return Ok(Outcome::Unchanged);
     }
@@ -39,10 +36,7 @@ pub(crate) async fn ensure(
     // As `kubectl rollout restart` does.
     let restart = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now() });
     let patch = json!({ "spec": { "template": { "metadata": { "annotations": restart } } } });
-    patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.patch_deployment(COREDNS, patch.clone())
-    })
-    .await?;
+    retry(|| kubernetes.patch_deployment(COREDNS, patch.clone())).await?;
     let timeout = Capabilities::of(plan).timeouts.settle;
     let restarted = wait::until(timeout, PAUSE, async || {
         match addons::is_dns_rolled_out(plan, &kubernetes).await {

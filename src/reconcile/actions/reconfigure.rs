@@ -11,7 +11,7 @@ mod restart;
 use std::collections::BTreeMap;
 
 use camino::Utf8Path;
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::config::yaml;
@@ -24,7 +24,6 @@ use serde_json::{Value, json};
 use self::render::{Rendering, STAGING};
 use crate::actions::encryption;
 use crate::actions::in_place::{merge, programs, static_pods};
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::lookup::{holds, planned, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
 use crate::{ReconcileError, Refusal};
@@ -299,7 +298,7 @@ async fn update_kubelet_config_map(
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let read = || kubernetes.config_value("kube-system", MAP, KEY);
-    let text = patiently(API_RETRY_TIMEOUT, read).await?;
+    let text = retry(read).await?;
     let Some(own) = text.as_deref().and_then(render::mapping) else {
         site.events.warn(format!(
             "cannot read the ConfigMap {MAP}, so it does not get kubelet's new settings"
@@ -324,7 +323,7 @@ async fn update_kubelet_config_map(
     }
     let patch = json!({ "data": { KEY: yaml::to_string(&config)? } });
     let write = || kubernetes.patch_config(MAP, patch.clone());
-    Ok(patiently(API_RETRY_TIMEOUT, write).await?)
+    Ok(retry(write).await?)
 }
 
 /// The static pods that a node runs.

@@ -3,14 +3,13 @@
 //!
 //! A value that `cluster.yaml` sets stays, and so does everything in an adopted cluster.
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::script_file;
 use regent_model::config::Connect;
 use regent_model::plan::{NodeKind, NodePlan, Plan};
 use serde_json::json;
 
 use super::dispatch::Reconciler;
-use super::load_balancer::API_RETRY_TIMEOUT;
 use crate::control_loop::ReconcileTarget as _;
 use crate::lookup::session;
 use crate::observe::state::kubeadm::KUBELET;
@@ -129,9 +128,7 @@ fn on_every_address(text: &str) -> Option<String> {
 /// Reads one key of a ConfigMap in kube-system. A missing one is empty.
 async fn read(kubernetes: &Kubernetes, [map, key]: [&str; 2]) -> Result<String, ReconcileError> {
     let read = || kubernetes.config_value("kube-system", map, key);
-    Ok(patiently(API_RETRY_TIMEOUT, read)
-        .await?
-        .unwrap_or_default())
+    Ok(retry(read).await?.unwrap_or_default())
 }
 
 async fn write(
@@ -140,7 +137,7 @@ async fn write(
     text: &str,
 ) -> Result<(), ReconcileError> {
     let patch = || kubernetes.patch_config(map, json!({ "data": { key: text } }));
-    Ok(patiently(API_RETRY_TIMEOUT, patch).await?)
+    Ok(retry(patch).await?)
 }
 
 #[cfg(test)]

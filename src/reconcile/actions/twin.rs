@@ -1,12 +1,11 @@
 //! Adapts a cluster's restored data to its twin: removes what depends on the real servers, and replaces the encryption
 //! key for Secrets.
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::derive::twin_name;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::operations::rotate::reencrypt;
 use crate::{ReconcileError, defragment};
 
@@ -15,8 +14,8 @@ use crate::{ReconcileError, defragment};
 /// have other names in the twin. Labels and taints are kept.
 pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    patiently(API_RETRY_TIMEOUT, || kubernetes.forget_servers()).await?;
-    for node in patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await? {
+    retry(|| kubernetes.forget_servers()).await?;
+    for node in retry(|| kubernetes.nodes()).await? {
         let name = node.name.clone();
         let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));
         if let Some(own) = own {
@@ -24,7 +23,7 @@ pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
             site.lab.will_bear(&own.name, node.into())?;
         }
         if own.is_none_or(|own| own.name.as_str() != name) {
-            patiently(API_RETRY_TIMEOUT, || kubernetes.delete_node(&name)).await?;
+            retry(|| kubernetes.delete_node(&name)).await?;
         }
     }
     Ok(())

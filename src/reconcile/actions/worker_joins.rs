@@ -7,9 +7,10 @@ use std::time::Duration;
 use regent_clients::kubernetes::{Kubernetes, NodeStatus};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
+use regent_model::wait;
 
+use crate::Action;
 use crate::actions::{addons, node_settings};
-use crate::{Action, wait};
 
 /// The interval of checks for the new Nodes. Their pods are checked half as often.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddrV4;
 
-use regent_clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, retry, trusted};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -10,7 +10,6 @@ use regent_model::plan::{ImageArchive, NodePlan, Plan};
 
 use crate::actions::control_plane::is_foreign;
 use crate::actions::endpoint_reachability::TRIES;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{control_plane, in_place, node_settings};
 use crate::lookup::{known, session};
 use crate::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
@@ -180,7 +179,7 @@ pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::member(site).await?;
     spare_proxy(site, &first).await?;
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut gone = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+    let mut gone = retry(|| kubernetes.nodes()).await?;
     let is_planned = |name: &str| {
         site.plan
             .nodes
@@ -192,7 +191,7 @@ pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
         node_settings::inherit(site, &first).await?;
     }
     for NodeStatus { name, .. } in &gone {
-        patiently(API_RETRY_TIMEOUT, || kubernetes.delete_node(name)).await?;
+        retry(|| kubernetes.delete_node(name)).await?;
         let note = format!("deleted the control-plane Node {name}: it is not in cluster.yaml");
         site.events.note(note);
     }
@@ -209,13 +208,13 @@ pub(crate) async fn supports_preloaded_proxy(site: &Site) -> Result<bool, Reconc
         return Ok(true);
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.proxies_by_nftables()).await?)
+    Ok(retry(|| kubernetes.proxies_by_nftables()).await?)
 }
 
 /// Removes regent's kube-proxy image from a node if it cannot work in this cluster, so that the node pulls upstream's.
 pub(crate) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     // A host node of an adopted cluster has none of regent's builds.
-    if !site.plan.may_be_somebodys() || !known(site, node)?.kind().has_regent_image() {
+    if !site.plan.may_be_adopted() || !known(site, node)?.kind().has_regent_image() {
         return Ok(());
     }
     let proxy = format!("registry.k8s.io/kube-proxy:{}", site.plan.kubernetes.tag());

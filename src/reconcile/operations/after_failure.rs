@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, Leaving, NodeStatus, patiently};
+use regent_clients::kubernetes::{Kubernetes, Leaving, NodeStatus, retry_within};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::Plan;
@@ -37,14 +37,14 @@ pub(crate) async fn clean_up_on_error<T>(
 /// Takes back regent's own cordons, and returns the Nodes as they are then.
 async fn uncordon(site: &Site) -> Result<Vec<NodeStatus>, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = patiently(API_RETRY, || kubernetes.nodes()).await?;
+    let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
     // The drain of a control-plane node ends by stopping its kubelet, so that node could run no pod.
     let can_run_pods = |node: &&NodeStatus| match node.leaving {
         Some(Leaving::Drained) => !node.control_plane,
         leaving => leaving.is_some(),
     };
     for node in nodes.iter().filter(can_run_pods) {
-        if let Err(error) = patiently(API_RETRY, || kubernetes.stay(&node.name)).await {
+        if let Err(error) = retry_within(API_RETRY, || kubernetes.stay(&node.name)).await {
             site.events
                 .warn(format!("cannot uncordon {}: {}", node.name, chain(&error)));
         }

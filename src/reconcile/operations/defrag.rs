@@ -7,11 +7,12 @@ use regent_infra::site::Site;
 use regent_model::event::{chain, mebibytes};
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
+use regent_model::wait;
 use serde::Serialize;
 
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 /// A member rewrites its database at about 10 MB/s on a slow disk, and etcd advises against more than 8 GB.
 const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(900);
@@ -133,7 +134,9 @@ pub(crate) async fn caught_up(
             Err(error) => Err(chain(&error)),
         }
     });
-    caught_up.await.map_err(|late| late.behind(&node.name))
+    caught_up
+        .await
+        .map_err(|late| ReconcileError::behind(&node.name, late))
 }
 
 fn refused(node: Option<&NodePlan>, why: &str) -> ReconcileError {

@@ -1,5 +1,6 @@
 //! Replaces a node with a new one of the same name.
 
+use regent_clients::kubernetes::API_RETRY_TIMEOUT;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -7,7 +8,6 @@ use regent_model::plan::{NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::{self, Reconciler};
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{etcd_patch, images};
 use crate::control_loop::{Outcome, ReconcileTarget, bring, drive, recorded};
 use crate::lookup::planned;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regent_clients::kubernetes::Kubernetes;
+use regent_clients::kubernetes::{API_RETRY_TIMEOUT, Kubernetes};
 use regent_infra::provider::{Boot, Capabilities};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -12,7 +12,6 @@ use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::Reconciler;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{etcd_patch, in_place};
 use crate::control_loop::{
     Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,

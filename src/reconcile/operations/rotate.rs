@@ -17,12 +17,11 @@ pub use service_account_key::rotate_service_account_key_with;
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(crate) use trust::trust;
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::plan::{NodePlan, Plan};
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::failpoint::{self, Moment};
 use crate::lookup::session;
 use crate::operations::adopted;
@@ -101,7 +100,7 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
         }
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let there = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+    let there = retry(|| kubernetes.nodes()).await?;
     let mut unnamed: Vec<_> = there.into_iter().map(|node| node.name).collect();
     unnamed.retain(|name| {
         site.plan

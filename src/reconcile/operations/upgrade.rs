@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 use regent_clients::kubernetes::{
-    KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, patiently,
+    KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, retry_within,
 };
 use regent_infra::lab::LockFile;
 use regent_infra::node::Command;
@@ -25,13 +25,14 @@ use regent_model::fan_out::try_on_nodes;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{ImageArchive, NodePlan, Plan};
+use regent_model::wait;
 use regent_store::Sha256;
 use regent_store::image::NodeImage;
 
 use crate::actions::control_plane::ASK;
 use crate::actions::{addons, in_place, setup};
 use crate::lookup::session;
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -52,7 +53,7 @@ pub(crate) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
 
 /// True if an in-place upgrade merges the static pods with their owner's edits, instead of writing them from the plan.
 pub(crate) fn keeps_edits(plan: &Plan) -> bool {
-    plan.may_be_somebodys() || plan.hosts().next().is_some()
+    plan.may_be_adopted() || plan.hosts().next().is_some()
 }
 
 /// Tells the user what to write if the cluster was upgraded without regent, beyond the `wanted` version.
@@ -169,7 +170,7 @@ pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, Reconci
         return Ok(Left::default());
     };
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = patiently(timeout, || kubernetes.nodes()).await?;
+    let nodes = retry_within(timeout, || kubernetes.nodes()).await?;
     let wanted = site.plan.kubernetes;
     let settings_changed = |node: &NodePlan| {
         let now = record.plan.as_ref();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use regent_clients::kubernetes::{
-    DryRun, Inventory, Kubernetes, KubernetesError, Rejection, patiently,
+    DryRun, Inventory, Kubernetes, KubernetesError, Rejection, retry_within,
 };
 use regent_infra::site::{Site, SkippableCheck};
 use regent_model::config::CertificateMode;
@@ -102,7 +102,8 @@ async fn rejected(site: &Site, writes: &[DryRun]) -> Result<Vec<Finding>, Kubern
         return Ok(Vec::new());
     }
     let kubeconfig = site.kubeconfig();
-    let rejections = patiently(API_RETRY, || Kubernetes::rejections(&kubeconfig, writes)).await?;
+    let rejections =
+        retry_within(API_RETRY, || Kubernetes::rejections(&kubeconfig, writes)).await?;
     let mut seen = BTreeSet::new();
     let distinct = rejections
         .into_iter()

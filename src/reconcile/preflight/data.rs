@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use camino::Utf8PathBuf;
-use regent_clients::kubernetes::{
-    Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
-};
+use regent_clients::kubernetes::{Confidence, DataKind, Inventory, Kubernetes, LocalData, retry};
 use regent_infra::node::quoted;
 use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
@@ -22,7 +20,6 @@ use super::scope::{Disk, Domains, Scope};
 use super::{Concern, Finding};
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
@@ -86,10 +83,7 @@ pub(crate) async fn guard_disk(
         None if site.lab.place().kind(node).is_host() => Disk::Kept,
         _ => Disk::Deleted,
     };
-    let places = patiently(API_RETRY_TIMEOUT, || {
-        kubernetes.local_data(node, &site.templates)
-    })
-    .await?;
+    let places = retry(|| kubernetes.local_data(node, &site.templates)).await?;
     let check = Check {
         site,
         recorded: record.plan.as_ref().map(Plan::indexed),

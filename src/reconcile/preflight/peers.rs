@@ -1,7 +1,7 @@
 //! Compares the servers of new nodes with their peers in an adopted cluster.
 
 use futures::{StreamExt as _, stream};
-use regent_clients::kubernetes::{Kubernetes, NodeStatus, Workloads, patiently};
+use regent_clients::kubernetes::{Kubernetes, NodeStatus, Workloads, retry_within};
 use regent_infra::site::{Site, SkippableCheck};
 use regent_model::config::PackageSource;
 use regent_model::event::chain;
@@ -28,7 +28,7 @@ pub(super) async fn check(
     else {
         return report;
     };
-    let read = patiently(API_RETRY, || async {
+    let read = retry_within(API_RETRY, || async {
         futures::try_join!(
             Cluster::read(kubernetes),
             kubernetes.workloads(),

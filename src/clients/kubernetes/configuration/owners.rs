@@ -47,7 +47,7 @@ impl KubeadmSettings {
 
     /// Adds the owner's flags from `stored` to these planned settings, and keeps a vendor's suffix of the version.
     pub(super) fn with_owners(mut self, stored: &Self, plan: &Plan) -> Self {
-        if !plan.may_be_somebodys() {
+        if !plan.may_be_adopted() {
             return self;
         }
         for (component, place) in FLAGS {

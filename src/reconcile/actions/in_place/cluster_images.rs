@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::lab::Record;
 use regent_infra::node::quoted;
 use regent_infra::site::Site;
@@ -16,7 +16,6 @@ use regent_store::image::{self, NodeImage};
 use serde_json::Value;
 
 use super::{give, needed_images};
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::actions::{addons, images};
 use crate::lookup::{holds, session};
 use crate::operations::adopted;
@@ -32,7 +31,7 @@ pub(crate) fn prefers_registry(site: &Site) -> bool {
 }
 
 fn has_own_images(plan: &Plan, record: &Record) -> bool {
-    plan.may_be_somebodys() || plan.layout.image_repository.is_some() || record.is_adopted()
+    plan.may_be_adopted() || plan.layout.image_repository.is_some() || record.is_adopted()
 }
 
 /// Gives every host node the images of the site's version, before the upgrade changes anything.
@@ -54,8 +53,8 @@ pub(super) async fn provide(
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
-    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
-    let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
+    let stored = retry(|| kubernetes.cluster_configuration()).await?;
+    let founded = retry(|| kubernetes.founded()).await?;
     let mut missing = static_pod_images(&image::references(site.plan.kubernetes)?, &stored, node);
     missing.extend(addons::outdated(&site.plan, &founded.addons).into_values());
     let present = session(site, &node.name)?.script(LIST).run().await?;

@@ -1,7 +1,7 @@
 //! Upgrades the static pods of host nodes and adopted clusters, which may have edits that `cluster.yaml` does not describe. Each pod
 //! is [merged](super::merge), and its flags are tried with the new binary.
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::config::yaml;
@@ -14,7 +14,6 @@ use super::{cluster_images, etcd_topology, give, refuse_if_rejected};
 use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::lookup::session;
 use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::operations::adopted::LENT;
@@ -65,7 +64,7 @@ pub(super) async fn merge_and_try(
     images: (&NodeImage, &NodeImage),
     node: &NodePlan,
 ) -> Result<Merged, ReconcileError> {
-    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
+    let stored = retry(|| kubernetes.cluster_configuration()).await?;
     render_defaults(site, images, node, &stored).await?;
     let mut result = Merged::default();
     if let (Some(tag), true) = (cluster_images::pinned_etcd(&stored), node.has_member()) {

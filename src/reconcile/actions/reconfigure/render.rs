@@ -121,7 +121,7 @@ fn inputs(plan: &Plan, node: &NodePlan, directory: &str) -> Result<Vec<NodeFile>
             }
             Some("ClusterConfiguration") => drop_guessed_volumes(document),
             // A field that leaves `cluster.yaml` returns to kubeadm's default there, and not to regent's.
-            Some("KubeletConfiguration") if plan.may_be_somebodys() => keep_only_timers(document),
+            Some("KubeletConfiguration") if plan.may_be_adopted() => keep_only_timers(document),
             _ => {}
         }
     })?;

@@ -15,6 +15,7 @@ use regent_model::event::chain;
 use regent_model::node_time;
 use regent_model::plan::render::etcd_weight;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
+use regent_model::wait;
 
 use super::render::STAGING;
 use super::{Changes, components, refused};
@@ -24,7 +25,7 @@ use crate::lookup::{api_server, session};
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::rotate;
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 /// Where a node keeps the files that the last change replaced.
 const SAVED: &str = "/var/lib/regent/settings-before";

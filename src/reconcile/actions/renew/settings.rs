@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::site::Site;
 use regent_model::node_time;
 use serde_json::{Map, Value};
 
 use crate::ReconcileError;
 use crate::actions::kubeadm;
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
 
@@ -23,7 +22,7 @@ pub(super) struct Settings(Map<String, Value>);
 impl Settings {
     /// Reads them from the `kubeadm-config` ConfigMap.
     pub(super) async fn read(api: &Kubernetes) -> Result<Self, ReconcileError> {
-        let configuration = patiently(API_RETRY_TIMEOUT, || api.cluster_configuration()).await?;
+        let configuration = retry(|| api.cluster_configuration()).await?;
         Ok(Self::of(&configuration))
     }
 

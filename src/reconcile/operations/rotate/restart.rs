@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use regent_clients::etcd;
+use regent_clients::kubernetes::API_RETRY_TIMEOUT;
 use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::NodePlan;
+use regent_model::wait;
 
 use super::{refused, written};
-use crate::actions::load_balancer::{API_RETRY_TIMEOUT, servers_up};
+use crate::ReconcileError;
+use crate::actions::load_balancer::servers_up;
 use crate::lookup::{api_server, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
-use crate::{ReconcileError, wait};
 
 /// kubelet restarts a dead container at once, and then after 10 s, 20 s and 40 s.
 pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
@@ -125,7 +127,7 @@ pub(super) async fn restart_member_if_stale(
     let end = "pkill -TERM -x --ns $$ --nslist net etcd || true";
     session.script(end).run().await?;
     let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
-    again.map_err(|late| late.behind(&node.name))?;
+    again.map_err(|late| ReconcileError::behind(&node.name, late))?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     caught_up(&client, node, &seen).await?;
     Ok(())

@@ -11,14 +11,15 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 use regent_model::plan::render::kubeadm::{SecretsKey, encryption_anew, encryption_keys};
+use regent_model::wait;
 use serde::Serialize;
 
+use crate::ReconcileError;
 use crate::actions::control_plane::member;
 use crate::actions::encryption::{draw, keep, push};
 use crate::lookup::{api_server, session};
 use crate::observe::read_etcd_prefix;
 use crate::operations::rotate::{next, refused, written};
-use crate::{ReconcileError, wait};
 
 /// API servers check the file once a minute (`EncryptionConfigFileChangePollDuration`).
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(150);

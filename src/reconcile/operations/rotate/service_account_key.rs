@@ -9,15 +9,16 @@ use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::NodePlan;
+use regent_model::wait;
 use serde::Serialize;
 
 use super::restart::{PAUSE, RESTART_TIMEOUT, restart_if_stale};
 use super::signing::{self, SigningKey};
 use super::token_lifetime::{self, Lifetime};
 use super::{next, written};
+use crate::ReconcileError;
 use crate::actions::control_plane::key_or_certificate;
 use crate::lookup::{api_server, session};
-use crate::{ReconcileError, wait};
 
 /// kubeadm's files for the private and the public keys, in the certificate directory.
 const PRIVATE: &str = "sa.key";

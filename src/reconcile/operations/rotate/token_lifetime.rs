@@ -1,14 +1,13 @@
 //! How long service account tokens stay in use after their signing key was replaced.
 
 use jiff::SignedDuration;
-use regent_clients::kubernetes::{Kubernetes, patiently};
+use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::site::Site;
 use regent_model::config::long_duration;
 use regent_model::config::yaml;
 use regent_model::plan::NodePlan;
 use serde_json::Value;
 
-use crate::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::lookup::session;
 use crate::{ReconcileError, Refusal};
 
@@ -33,7 +32,7 @@ pub(super) async fn longest(site: &Site, api: &Kubernetes) -> Result<Lifetime, R
     for node in site.plan.control_plane() {
         maxima.push(maximum(site, node).await?);
     }
-    let requested = patiently(API_RETRY_TIMEOUT, || api.longest_requested_token()).await?;
+    let requested = retry(|| api.longest_requested_token()).await?;
     Ok(longest_of(&maxima, requested))
 }
 

@@ -10,13 +10,14 @@ use regent_model::config::KubernetesVersion;
 use regent_model::event::abridged;
 use regent_model::fan_out::{on_nodes, try_on_nodes};
 use regent_model::plan::{NodePlan, Plan};
+use regent_model::wait;
 use regent_store::image;
 
 use crate::actions::control_plane::ASK;
 use crate::actions::{addons, etcd_patch, in_place};
 use crate::lookup::{api_server, session};
 use crate::observe::observe_etcd;
-use crate::{ReconcileError, Refusal, wait};
+use crate::{ReconcileError, Refusal};
 
 /// The refusals of an upgrade to the wanted version. With `removed_apis`, clients of APIs that it removes are accepted.
 pub(crate) async fn obstacles(

@@ -1,7 +1,7 @@
 use jiff::{SignedDuration, Timestamp};
 use regent_model::config::{ClusterSpec, Driver};
 use regent_model::plan::Plan;
-use regent_model::plan::derive::{self};
+use regent_model::plan::derive;
 
 use crate::observe::state::ObservedState;
 use crate::planner::fixture::{

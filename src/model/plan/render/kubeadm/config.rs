@@ -253,7 +253,7 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
         // kubeadm taints the node only once its API server runs, and pods could be scheduled before that.
         flags.push(Arg::new("register-with-taints", taints.join(",")));
     }
-    if plan.may_be_somebodys() {
+    if plan.may_be_adopted() {
         // An adopted cluster's kubelet configuration is written for its own servers, which have no swap. Until 1.36
         // kubeadm also put systemd-resolved's resolv.conf path there, as on Ubuntu, and no pod starts without that
         // file. On a host node, /etc/resolv.conf may name a resolver that pods cannot reach.

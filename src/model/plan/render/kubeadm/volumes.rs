@@ -28,7 +28,7 @@ pub(super) fn volumes(
             .is_none()
     });
     let read = plan.layout.read_by(&flags).into_iter();
-    let read = read.filter(|_| plan.may_be_somebodys()).enumerate();
+    let read = read.filter(|_| plan.may_be_adopted()).enumerate();
     let read = read.map(|(number, Read { path, is_directory })| Volume {
         name: format!("read-by-flag-{number}"),
         host_path: path.to_string(),

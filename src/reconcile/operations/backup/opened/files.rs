@@ -146,7 +146,7 @@ impl Files {
         let read = [&args.api_server, &args.controller_manager, &args.scheduler];
         let read = read.into_iter().flat_map(|flags| layout.read_by(flags));
         let mut places: Vec<_> = read.map(|read| read.path).collect();
-        if plan.may_be_somebodys() {
+        if plan.may_be_adopted() {
             places.push(Utf8Path::new("/etc").join(REGISTRIES));
         }
         let is_needed = |path: &Utf8Path| {
