@@ -20,9 +20,7 @@ use regent_model::wait;
 use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
 use tokio::sync::Mutex;
 
-use crate::actions::load_balancer;
-use crate::actions::{images, in_place, kubeadm};
-use crate::lookup::session;
+use crate::actions::{images, in_place, restart};
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
@@ -30,9 +28,6 @@ use crate::operations::{rotate, upgrade};
 use crate::{ReconcileError, Refusal};
 
 const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
-
-/// Holds the script and both versions of the manifest on a node.
-const STAGING: &str = "/var/lib/regent/etcd-patch";
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -329,7 +324,9 @@ async fn patch_member(
     via: EtcdVersion,
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
-    stage(site, node, via).await?;
+    let files = [patched_manifest(site, node, via).await?];
+    restart::clear_staging(site, node).await?;
+    restart::stage(site, node, &files).await?;
     let before = observe_etcd(site, &[]).await;
     let may_restart = match before.member(node).filter(|_| before.quorum) {
         Some(member) => before.can_miss(member),
@@ -342,11 +339,6 @@ async fn patch_member(
             mend: "run `regent up`, which repairs the other members and resumes".to_owned(),
         }])
     })?;
-    let serves_api = node.role == NodeRole::ControlPlane;
-    if serves_api && site.plan.control_plane().count() > 1 {
-        load_balancer::leave_out(site, name).await;
-    }
-    restart(site, name, "after.yaml").await?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     let timeout = Capabilities::of(&site.plan).timeouts.api_start;
     let started = wait::until(timeout, PAUSE, async || {
@@ -356,44 +348,35 @@ async fn patch_member(
             Err(error) => Err(chain(&error)),
         }
     });
-    if let Err(late) = started.await {
-        restart(site, name, "before.yaml").await?;
-        return Err(ReconcileError::Mismatch(format!(
-            "{name}: etcd {via} did not start within {} s: {}. {MANIFEST} was restored, and Kubernetes was not changed; check \
-             `regent logs {name}`, then run the command again",
-            late.after.as_secs(),
-            late.last
-        )));
-    }
+    let restarted =
+        restart::with_staged_files(site, node, &files, &[restart::ETCD], timeout, started);
+    restarted.await?.map_err(|late| {
+        ReconcileError::Mismatch(format!(
+            "{name}: etcd {via} did not start {late}. {MANIFEST} was restored, and Kubernetes was not changed; check \
+             `regent logs {name}`, then run the command again"
+        ))
+    })?;
+    restart::clear_staging(site, node).await?;
     caught_up(&client, node, &before).await?;
-    if serves_api {
+    if node.role == NodeRole::ControlPlane {
         rotate::await_api_server(site, node, 0.0).await?;
     }
     site.events.note(format!("{name}: etcd is {via}"));
     Ok(())
 }
 
-/// Puts the restart script and both manifests on the node. Everything but the image stays as it is, comments too.
-async fn stage(site: &Site, node: &NodePlan, via: EtcdVersion) -> Result<(), ReconcileError> {
-    let (before, image) = in_place::static_pod_image(site, node, MANIFEST).await?;
-    let after = before.replace(&image, &PatchImage(via).reference());
-    let script = include_str!("etcd_patch.sh").to_owned();
-    let files = [
-        ("before.yaml", before),
-        ("after.yaml", after),
-        ("restart.sh", script),
-    ];
-    let files = files.map(|(file, text)| NodeFile {
-        path: Utf8Path::new(STAGING).join(file),
+/// Everything but the image stays as it is, comments too.
+async fn patched_manifest(
+    site: &Site,
+    node: &NodePlan,
+    via: EtcdVersion,
+) -> Result<NodeFile, ReconcileError> {
+    let (text, image) = in_place::static_pod_image(site, node, MANIFEST).await?;
+    Ok(NodeFile {
+        path: MANIFEST.into(),
         mode: 0o600,
-        content: text.into(),
-    });
-    Ok(session(site, &node.name)?.push(&files).await?)
-}
-
-async fn restart(site: &Site, node: &NodeName, manifest: &str) -> Result<(), ReconcileError> {
-    let script = format!("sh {STAGING}/restart.sh {STAGING}/{manifest}");
-    kubeadm::outlive(site, node, "the restart of etcd", &script).await
+        content: text.replace(&image, &PatchImage(via).reference()).into(),
+    })
 }
 
 #[cfg(test)]

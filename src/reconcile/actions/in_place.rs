@@ -32,7 +32,7 @@ use tokio::sync::Mutex;
 
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm::{self, CONFIG};
-use crate::actions::{drain, images, renew};
+use crate::actions::{drain, images, renew, restart};
 use crate::error::refuse;
 use crate::lookup::{holds, kept, known, planned, session};
 use crate::observe::observe_etcd;
@@ -240,7 +240,7 @@ async fn restart_with_new_version(
     let mut steps = Vec::from_iter(copies_data.then(|| CHECK_SPACE.plain()));
     steps.extend([prepare, "systemctl stop kubelet".to_owned()]);
     if node.role == NodeRole::ControlPlane {
-        steps.push(script_file!("../scripts/stop-static-pods-for-upgrade.sh").plain());
+        steps.push(restart::stop(&restart::components(node)));
         steps.extend(copies_data.then(|| script_file!("../scripts/copy-etcd-data.sh").plain()));
         steps.push(match merged {
             Some(merged) => merged,
@@ -299,9 +299,7 @@ async fn wait_for_new_kubelet(
     });
     upgraded.await.map_err(|late| {
         ReconcileError::Mismatch(format!(
-            "{name}: kubelet {version} did not become Ready within {} s: {}",
-            late.after.as_secs(),
-            late.last
+            "{name}: kubelet {version} did not become Ready {late}"
         ))
     })
 }

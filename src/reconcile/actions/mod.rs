@@ -31,6 +31,7 @@ pub(super) mod outside_dns;
 pub(super) mod reconfigure;
 pub(super) mod recover;
 pub(super) mod renew;
+pub(super) mod restart;
 pub(super) mod server_defaults;
 pub(super) mod serving;
 pub(super) mod setup;

@@ -10,20 +10,20 @@ mod restart;
 
 use std::collections::BTreeMap;
 
-use camino::Utf8Path;
 use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::config::yaml;
 use regent_model::name::NodeName;
+use regent_model::plan::NodePlan;
 use regent_model::plan::render::kubeadm::KUBELET_TIMERS;
-use regent_model::plan::{NodePlan, NodeRole};
 use regent_store::image::NodeImage;
 use serde_json::{Value, json};
 
-use self::render::{Rendering, STAGING};
+use self::render::Rendering;
 use crate::actions::encryption;
 use crate::actions::in_place::{merge, programs, static_pods};
+use crate::actions::restart::{clear_staging, components, stage, staged};
 use crate::lookup::{holds, planned, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
 use crate::{ReconcileError, Refusal};
@@ -78,15 +78,14 @@ pub(crate) async fn reconfigure(
         change_pods(site, node, (&before, &after), &mut changes).await?;
         change_kubelet(site, node, (&before, &after), &mut changes).await?;
         if !changes.files.is_empty() {
-            stage(site, node, &changes).await?;
+            stage_and_try(site, node, &changes).await?;
             restart::with_new_files(site, node, &changes).await?;
         }
         update_kubelet_config_map(site, &before, &after).await
     };
     let applied = applied.await;
     // Leftovers are harmless, and the next change removes them.
-    let remove = format!("systemctl is-active -q regent-kubeadm || rm -rf {STAGING}");
-    let _ = session(site, name)?.script(remove).run().await;
+    let _ = clear_staging(site, node).await;
     applied
 }
 
@@ -252,19 +251,13 @@ async fn change_kubelet(
     Ok(())
 }
 
-/// Where a file waits until it replaces the one at `path`.
-fn staged(path: &Utf8Path) -> String {
-    format!("{STAGING}/new{path}")
-}
-
 /// Copies the new files to the node, and refuses kubelet settings with which it would not start.
-async fn stage(site: &Site, node: &NodePlan, changes: &Changes) -> Result<(), ReconcileError> {
-    let files = changes.files.iter().map(|file| NodeFile {
-        path: staged(&file.path).into(),
-        ..file.clone()
-    });
-    let files: Vec<_> = files.collect();
-    session(site, &node.name)?.push(&files).await?;
+async fn stage_and_try(
+    site: &Site,
+    node: &NodePlan,
+    changes: &Changes,
+) -> Result<(), ReconcileError> {
+    stage(site, node, &changes.files).await?;
     if changes.kubelet_trial.is_empty() {
         return Ok(());
     }
@@ -324,17 +317,4 @@ async fn update_kubelet_config_map(
     let patch = json!({ "data": { KEY: yaml::to_string(&config)? } });
     let write = || kubernetes.patch_config(MAP, patch.clone());
     Ok(retry(write).await?)
-}
-
-/// The static pods that a node runs.
-fn components(node: &NodePlan) -> Vec<&'static str> {
-    let mut all = Vec::from_iter(node.has_member().then_some("etcd"));
-    if node.role == NodeRole::ControlPlane {
-        all.extend([
-            "kube-apiserver",
-            "kube-controller-manager",
-            "kube-scheduler",
-        ]);
-    }
-    all
 }

@@ -19,7 +19,7 @@ use crate::actions::control_plane::{
 };
 use crate::actions::external_etcd::Origin;
 use crate::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
-use crate::actions::{copy_peer, etcd_data, external_etcd, membership, shell};
+use crate::actions::{copy_peer, etcd_data, external_etcd, membership, restart, shell};
 use crate::lookup::{holds, planned, session};
 use crate::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
@@ -126,8 +126,7 @@ pub(crate) async fn restore(site: &Site, node: &NodeName) -> Result<(), Reconcil
 
 /// Renews all of kubeadm's certificates with the existing keys. This needs no API.
 ///
-/// etcd reloads them on every handshake. The other static pods are killed and kubelet restarts them: after a graceful
-/// shutdown an API server holds its port for up to a minute, and its successor backs off longer and longer.
+/// etcd reloads them on every handshake. The other static pods restart.
 pub(crate) async fn renew(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     renew_all(site, node).await?;
     if planned(site, node)?.role != NodeRole::ControlPlane {
@@ -200,6 +199,7 @@ async fn run_renewal(
     let afterwards = if restart { "restart" } else { "norestart" };
     let script =
         script_file!("../scripts/renew-and-restart.sh").with([SCRIPT, CONFIG, name, afterwards]);
+    let script = restart::stopping(&restart::CONTROL_PLANE, &script);
     kubeadm::outlive(site, node, "kubeadm certs renew", &script).await
 }
 

@@ -14,11 +14,9 @@ use serde_json::{Value, json};
 use super::{change, components};
 use crate::ReconcileError;
 use crate::actions::control_plane::random_secrets;
+use crate::actions::restart::STAGING;
 use crate::actions::{in_place, kubeadm};
 use crate::lookup::session;
-
-/// The directory on a node for everything that a change of settings needs until it has ended.
-pub(super) const STAGING: &str = "/var/lib/regent/settings";
 
 /// A worker's stand-in for the certificate directory. kubeadm would take its CA, which has no key, for an incomplete
 /// external one.

@@ -1,12 +1,8 @@
-//! Restarts a node's components with new files. The node puts its old files back unless regent confirms that everything
-//! came up, so it also recovers if regent dies or loses its connection.
+//! Restarts a node with its new settings, and judges whether it has come up.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::future::{Either, select};
-use regent_clients::etcd::client_address;
 use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
@@ -15,29 +11,22 @@ use regent_model::event::chain;
 use regent_model::node_time;
 use regent_model::plan::render::etcd_weight;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
-use regent_model::wait;
+use regent_model::wait::{Late, Wait};
 
-use super::render::STAGING;
-use super::{Changes, components, refused};
+use super::{Changes, refused};
 use crate::actions::control_plane::ASK;
-use crate::actions::{kubeadm, load_balancer};
+use crate::actions::restart::{ETCD, STAGING, components, with_staged_files};
 use crate::lookup::{api_server, session};
+use crate::observe::observe_etcd;
 use crate::observe::state::Etcd;
-use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::rotate;
 use crate::{ReconcileError, Refusal};
-
-/// Where a node keeps the files that the last change replaced.
-const SAVED: &str = "/var/lib/regent/settings-before";
 
 /// A component that rejects its settings exits sooner than this.
 const STABLE: Duration = Duration::from_secs(5);
 
 /// After this many exits a component counts as failed. The first is usually that of the process that was replaced.
 const MAX_EXITS: usize = 4;
-
-/// How much longer than regent the node waits for the verdict.
-const MARGIN: Duration = Duration::from_secs(60);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -48,49 +37,19 @@ pub(super) async fn with_new_files(
     changes: &Changes,
 ) -> Result<(), ReconcileError> {
     let (name, session) = (&node.name, session(site, &node.name)?);
-    let mut stopped = changes.pods.clone();
-    if stopped.contains(&"etcd") {
-        let etcd = observe_etcd(site, &[]).await;
-        check_quorum_without(&etcd, node)?;
-        hand_over_leadership(site, &etcd, node).await?;
-        // Its clients move to another API server instead of waiting for this member.
-        stopped.extend((node.role == NodeRole::ControlPlane).then_some("kube-apiserver"));
+    if changes.pods.contains(&ETCD) {
+        check_quorum_without(&observe_etcd(site, &[]).await, node)?;
     }
-    let paths = || changes.files.iter().map(|file| file.path.as_str());
     if node.kind() == NodeKind::Host {
         let planned = site.plan.custom.files_of(node).map(|it| it.path.as_str());
         let claim = ["sh", "/var/lib/regent-node/host.sh", "claim"];
         let claim = session.command(claim.into_iter().chain(planned));
         claim.run().await?;
     }
-    if stopped.contains(&"kube-apiserver") {
-        match site.plan.control_plane().count() {
-            1 => site.events.note(format!(
-                "the API is unavailable while its only server restarts on {name}"
-            )),
-            _ => load_balancer::leave_out(site, name).await,
-        }
-    }
     let limit = Capabilities::of(&site.plan).timeouts.kubelet_upgrade;
-    let (seconds, stopped) = ((limit + MARGIN).as_secs().to_string(), stopped.join(" "));
-    let arguments = [STAGING, SAVED, seconds.as_str(), stopped.as_str()];
-    let script =
-        script_file!("../../scripts/apply-settings.sh").with(arguments.into_iter().chain(paths()));
-    let unit = pin!(kubeadm::outlive(site, name, "apply settings", &script));
-    let (verdict, unit) = match select(pin!(await_health(site, node, limit)), unit).await {
-        Either::Left(judged) => judged,
-        // The script ends before the verdict only by an error, after it has put the old files back.
-        Either::Right((ended, _)) => return ended,
-    };
-    let word = match verdict {
-        Ok(()) => "confirmed",
-        Err(_) => "rejected",
-    };
-    let tell = session.command(["touch", &format!("{STAGING}/{word}")]);
-    let (told, ended) = futures::join!(tell.run(), unit);
-    told?;
-    ended?;
-    let Err(late) = verdict else {
+    let healthy = await_health(site, node, limit);
+    let restarted = with_staged_files(site, node, &changes.files, &changes.pods, limit, healthy);
+    let Err(late) = restarted.await? else {
         raise_adopted_etcd_weight(site, node).await?;
         return await_serving(site, node).await;
     };
@@ -119,30 +78,6 @@ fn check_quorum_without(etcd: &Etcd, node: &NodePlan) -> Result<(), ReconcileErr
             let problem = format!("the new settings restart its etcd member, but {why}");
             refused(node, problem, "bring the other members back")
         })
-}
-
-/// Makes another member etcd's leader, if the node's is. etcd would do that by itself when it stops, but it fails the reads
-/// that are in progress at that moment, and may drop writes.
-async fn hand_over_leadership(
-    site: &Site,
-    etcd: &Etcd,
-    node: &NodePlan,
-) -> Result<(), ReconcileError> {
-    let leads = etcd.member(node).is_some_and(|it| etcd.leads(it));
-    // Nodes change in the plan's order, so the first is the least likely to hand over again.
-    let mut others = site.plan.etcd_nodes().filter(|it| it.name != node.name);
-    let successor = others.find(|it| etcd.takes_changes(&it.name));
-    if leads && let Some(successor) = successor.and_then(|it| etcd.member(it)) {
-        let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
-        load_balancer::hold_requests(site).await;
-        if let Err(error) = client
-            .move_leader(client_address(node.address), successor.id)
-            .await
-        {
-            tracing::debug!("{} hands over when it stops: {}", node.name, chain(&error));
-        }
-    }
-    Ok(())
 }
 
 /// An adopted node runs no service of regent's, so its etcd keeps the weight only as long as this pod.
@@ -174,8 +109,8 @@ impl From<String> for Unhealthy {
 }
 
 /// Waits until the node is healthy. Gives up early on a component that keeps exiting.
-async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(), wait::Late> {
-    let (began, mut exits) = (Instant::now(), BTreeSet::new());
+async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(), Late> {
+    let (wait, mut exits) = (Wait::new(limit, PAUSE), BTreeSet::new());
     loop {
         let Err(Unhealthy { why, exited }) = is_stable(site, node).await else {
             return Ok(());
@@ -185,11 +120,10 @@ async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(
         let same = exits
             .iter()
             .filter(|it| component(it) == exited.as_deref().and_then(component));
-        if same.count() >= MAX_EXITS || node_time::since(began) > limit {
-            let after = began.elapsed();
-            return Err(wait::Late { after, last: why });
+        let keeps_exiting = same.count() >= MAX_EXITS;
+        if keeps_exiting || !wait.again().await {
+            return Err(wait.late(why));
         }
-        node_time::sleep(PAUSE).await;
     }
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use regent_clients::etcd;
 use regent_clients::kubernetes::API_RETRY_TIMEOUT;
-use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
@@ -14,6 +13,7 @@ use regent_model::wait;
 use super::{refused, written};
 use crate::ReconcileError;
 use crate::actions::load_balancer::servers_up;
+use crate::actions::restart::{API_SERVER, ETCD, stop};
 use crate::lookup::{api_server, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
@@ -23,25 +23,23 @@ pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
-const RESTART: ScriptFile = script_file!("../../scripts/restart-for-new-keys.sh");
-
 /// The error of a process's start time: the kernel knows the boot time only to the second.
 const ROUNDED: f64 = 1.0;
 
-/// Restarts a node's API server and the processes that match `other_processes`, unless the API server started after
+/// Restarts a node's API server and the `other_components`, unless the API server started after
 /// `file` was written. Waits until the load balancers use it again. Returns whether it was restarted.
 pub(super) async fn restart_if_stale(
     site: &Site,
     node: &NodePlan,
     file: &str,
-    other_processes: &str,
+    other_components: &[&str],
 ) -> Result<bool, ReconcileError> {
     let written = written(site, node, file).await? - ROUNDED;
     let api = api_server(site, node).await?;
     if api.started().await.is_ok_and(|started| started >= written) {
         return Ok(false);
     }
-    let restart = RESTART.with([other_processes]);
+    let restart = stop(&[&[API_SERVER], other_components].concat());
     session(site, &node.name)?.script(restart).run().await?;
     await_api_server(site, node, written).await?;
     Ok(true)
@@ -64,10 +62,8 @@ pub(crate) async fn await_api_server(
     });
     let late = |late: wait::Late| {
         ReconcileError::Mismatch(format!(
-            "{}: the API server did not restart within {} s: {}",
-            node.name,
-            late.after.as_secs(),
-            late.last
+            "{}: the API server did not restart {late}",
+            node.name
         ))
     };
     started.await.map_err(late)?;
@@ -124,8 +120,7 @@ pub(super) async fn restart_member_if_stale(
             "run `regent up` to repair the other members and resume",
         )
     })?;
-    let end = "pkill -TERM -x --ns $$ --nslist net etcd || true";
-    session.script(end).run().await?;
+    session.script(stop(&[ETCD])).run().await?;
     let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
     again.map_err(|late| ReconcileError::behind(&node.name, late))?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;

@@ -30,8 +30,8 @@ const MARGIN: SignedDuration = SignedDuration::from_mins(10);
 /// Its modification time is a moment at which the node's API server was signing with the keys in [`PRIVATE`].
 const SIGNING: &str = "/var/lib/regent/signing-since";
 
-/// The controller manager also reads the keys only at startup. This is its process name, cut to 15 characters.
-const ALSO_RESTARTED: &str = "kube-controller";
+/// The controller manager also reads the keys only at startup.
+const ALSO_RESTARTED: &[&str] = &["kube-controller-manager"];
 
 const RECORD_SIGNING: ScriptFile = script_file!("../../scripts/record-signing-start.sh");
 

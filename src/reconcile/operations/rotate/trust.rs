@@ -21,7 +21,7 @@ const INSTALL_NEXT: ScriptFile = script_file!("../../scripts/install-next-cas.sh
 const TRUST_IN_KUBECONFIGS: ScriptFile = script_file!("../../scripts/trust-ca-in-kubeconfigs.sh");
 
 /// The processes that, like the API server, read their CAs only at startup.
-const ALSO_RESTARTED: &str = "etcd|kube-controller|kube-scheduler";
+const ALSO_RESTARTED: &[&str] = &["etcd", "kube-controller-manager", "kube-scheduler"];
 
 /// Makes every reachable node trust the next CAs, which have already issued all certificates. Their directory stays
 /// until every node has switched. Returns the unreachable nodes.
