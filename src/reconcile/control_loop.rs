@@ -7,9 +7,7 @@ use regent_infra::lab::{LabPaths, Record};
 use regent_infra::site::Site;
 use regent_model::config::Endpoint;
 use regent_model::name::NodeName;
-use regent_model::plan::{
-    Change, ENCRYPTION, ENDPOINT, KUBERNETES, POD_FAILOVER, Plan, Reach, TUNING, difference,
-};
+use regent_model::plan::{Change, ChangeKind, Plan, Reach, difference};
 
 use crate::actions::dispatch::Reconciler;
 use crate::actions::{endpoint, node_settings, outside_dns, server_defaults};
@@ -74,7 +72,7 @@ pub fn unreachable(record: &Record, wanted: &Plan) -> Vec<Change> {
     let mut found = impossible_changes(record.plan.as_ref(), record.target(), wanted);
     let before = record.before();
     if before.is_some_and(|before| before.kubernetes == wanted.kubernetes) {
-        found.retain(|change| change.key != KUBERNETES);
+        found.retain(|change| change.kind() != ChangeKind::Version);
     }
     found
 }
@@ -99,24 +97,22 @@ fn impossible_changes(
         .map(|plan| difference(plan, wanted))
         .unwrap_or_default();
     for change in begun {
-        let settled = match &*change.key {
-            KUBERNETES | ENCRYPTION => recorded.is_none(),
-            ENDPOINT => false,
+        let settled = match change.kind() {
+            ChangeKind::Version | ChangeKind::Encryption => recorded.is_none(),
+            ChangeKind::Endpoint | ChangeKind::NodeCount => false,
             // Without a recorded plan, regent cannot tell which nodes to recreate for such a change.
-            key if recorded.is_none() && is_fixed_at_creation(key) => true,
-            key => !key.ends_with(".count") && change.reach == Reach::Never,
+            ChangeKind::Timers | ChangeKind::NodeSize | ChangeKind::ComponentSettings
+                if recorded.is_none() =>
+            {
+                true
+            }
+            _ => change.reach == Reach::Never,
         };
         if settled && !found.contains(&change) {
             found.push(change);
         }
     }
     found
-}
-
-/// Whether a key of `cluster.yaml` is fixed when a node is created.
-fn is_fixed_at_creation(key: &str) -> bool {
-    let is_timer = [TUNING, POD_FAILOVER].contains(&key);
-    is_timer || key.ends_with("memory") || key.ends_with("cpus") || key.starts_with("kubeadm.")
 }
 
 /// Brings the cluster to the site's plan, and records that plan as the final one.

@@ -8,7 +8,7 @@ use regent_infra::lab::RemoteError;
 use regent_infra::node::NodeError;
 use regent_infra::provider::ProviderError;
 use regent_infra::site::SiteError;
-use regent_model::plan::KUBERNETES;
+use regent_model::plan::ChangeKind;
 use regent_model::plan::derive::NoTwin;
 use regent_reconcile::{BackupError, ReconcileError};
 use regent_store::image::{ImageError, LockError, NewVersionError, ResolveError};
@@ -315,12 +315,12 @@ impl From<ReconcileError> for Failure {
                 .hint("the full console output is in nodes/NODE/console.log in the lab's directory, or on a remote host in /var/lib/regent/volumes"),
             ReconcileError::Provider(error) => error.into(),
             ReconcileError::Image(error) => (*error).into(),
-            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key == KUBERNETES) => {
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind() == ChangeKind::Version) => {
                 Self::usage(error).hint(
                     "upgrades go one minor version at a time, and downgrades are not supported; set the next minor version in cluster.yaml",
                 )
             }
-            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key.ends_with("machines")) => {
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind() == ChangeKind::Server) => {
                 Self::usage(error).hint(
                     "if a node's server is permanently lost, run `regent up --lost NODE` to move the node to the new one",
                 )

@@ -1,6 +1,7 @@
 //! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
 
 mod addons;
+mod kind;
 mod mounts;
 mod nodes;
 
@@ -8,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 
+pub use self::kind::ChangeKind;
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
 use crate::config::{
@@ -24,10 +26,10 @@ pub const KUBERNETES: &str = "kubernetes";
 pub const ENCRYPTION: &str = "encryption.secrets";
 
 /// The key of a [`Change`] of the control plane's timers.
-pub const TUNING: &str = "loadBalancer.tuning";
+const TUNING: &str = "loadBalancer.tuning";
 
 /// The key of a [`Change`] of the timers for pods.
-pub const POD_FAILOVER: &str = "podFailover";
+const POD_FAILOVER: &str = "podFailover";
 
 // The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
 pub(super) const IMAGE_CACHE: &str = "imageCache";
@@ -57,15 +59,6 @@ pub enum Reach {
     Up,
     /// The value cannot be changed after the cluster is created.
     Never,
-}
-
-impl Change {
-    /// Whether `up` applies the change without an action of the planner, so that a dry run must list it separately.
-    #[doc(hidden)]
-    pub fn is_applied_without_action(&self) -> bool {
-        let keys = [EGRESS, IMAGE_CACHE, IMAGE_PINS, KUBECONFIG, MOUNTS, PORTS];
-        keys.iter().any(|key| self.key.starts_with(key))
-    }
 }
 
 impl fmt::Display for Change {

@@ -26,9 +26,7 @@ pub use access::AccessPlan;
 pub use addons::Addon;
 pub use addons::AddonsPlan;
 pub use custom::CustomSettings;
-pub use difference::{
-    Change, ENCRYPTION, ENDPOINT, KUBERNETES, POD_FAILOVER, Reach, TUNING, difference,
-};
+pub use difference::{Change, ChangeKind, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
 pub use image_cache::ImageCachePlan;
 pub use index::IndexedPlan;

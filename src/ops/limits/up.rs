@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regent_adopt::limits::{Limit, LimitKind, Operation};
 use regent_infra::lab::{LabPaths, Record};
 use regent_infra::site::{Overrides, Site, SkippableCheck};
-use regent_model::plan::{ENCRYPTION, NodePlan, NodeRole, Plan, difference};
+use regent_model::plan::{ChangeKind, NodePlan, NodeRole, Plan, difference};
 use regent_model::program;
 use regent_reconcile::{self as reconcile, Action, Preview, ReconcileProgress, Refusal};
 
@@ -104,7 +104,7 @@ pub(in crate::ops) fn refusals_of(preview: &Preview, limits: &[Limit]) -> Vec<Re
 /// Whether `up` needs nothing from the store if the cluster is healthy. Then a cluster at any version, even one that
 /// regent cannot get, is left as it is.
 fn needs_only_recording(record: &Record, now: &Plan, wanted: &Plan) -> bool {
-    let is_for_commands = |key: &str| key == "backup" || key.starts_with("budgets.");
+    let is_for_commands = |kind| matches!(kind, ChangeKind::Backups | ChangeKind::Budgets);
     let changes = difference(now, wanted);
     // Otherwise `up` fetches one for `regent kubectl`.
     let has_kubectl = wanted.kubernetes.is_too_old() || program::find("kubectl").is_some();
@@ -112,7 +112,7 @@ fn needs_only_recording(record: &Record, now: &Plan, wanted: &Plan) -> bool {
         && wanted.nodes.iter().all(|node| node.adopted)
         && record.operation.is_none()
         && record.to_bear.is_empty()
-        && changes.iter().all(|change| is_for_commands(&change.key))
+        && changes.iter().all(|change| is_for_commands(change.kind()))
 }
 
 /// The limits that do not apply to one `up`.
@@ -171,10 +171,15 @@ fn of_change(now: &Plan, wanted: &Plan) -> BTreeSet<Operation> {
             NodeRole::ControlPlane => Operation::RemoveControlPlane,
             _ => Operation::RemoveWorker,
         });
-    let is_setting =
-        |key: &str| key.starts_with("kubeadm.") || [ENCRYPTION, "network.extraSans"].contains(&key);
+    let settings = [
+        ChangeKind::ComponentSettings,
+        ChangeKind::Encryption,
+        ChangeKind::CertificateNames,
+    ];
     let reconfigures = wanted.changes_timers_of(now)
-        || difference(now, wanted).iter().any(|it| is_setting(&it.key));
+        || difference(now, wanted)
+            .iter()
+            .any(|it| settings.contains(&it.kind()));
     let others = [
         (Operation::Upgrade, now.kubernetes != wanted.kubernetes),
         (Operation::MoveEndpoint, now.endpoint != wanted.endpoint),
