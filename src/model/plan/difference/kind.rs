@@ -7,6 +7,7 @@ use super::{
 
 /// What a [`Change`] concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum ChangeKind {
     Version,
     Endpoint,
