@@ -1,174 +1,111 @@
-//! The XML elements that LXC and QEMU domains share.
+//! A builder of XML elements, and the elements that several documents share.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-use crate::name::{ClusterName, LabId, NodeName};
+use crate::name::{LabId, NodeName};
 use crate::plan::{NodePlan, Plan};
+use crate::xml::{self, XmlError};
 
 /// The XML name space of regent's tag in a domain's metadata. A name, nothing is fetched from it.
 pub const TAG: &str = "urn:regent:libvirt:1";
 
-#[derive(Serialize)]
-pub(super) struct Metadata {
-    #[serde(rename = "regent:node")]
-    tag: Tag,
+/// An XML element. Attributes and children keep their order, and all values are escaped.
+#[derive(Default)]
+pub(super) struct Element {
+    name: &'static str,
+    attributes: Vec<(&'static str, String)>,
+    text: Option<String>,
+    children: Vec<Self>,
 }
 
-impl Metadata {
-    /// Creates the tag that marks a domain as a lab's. `lab` is `None` in a document that is only displayed.
-    pub(super) fn of(lab: Option<&LabId>, plan: &Plan, node: &NodeName) -> Self {
-        Self {
-            tag: Tag {
-                xmlns: TAG.into(),
-                lab: lab.cloned(),
-                cluster: plan.cluster.clone(),
-                node: node.clone(),
-            },
-        }
+/// Starts an empty element.
+pub(super) fn element(name: &'static str) -> Element {
+    Element {
+        name,
+        ..Element::default()
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Tag {
-    #[serde(rename = "@xmlns:regent")]
-    pub(super) xmlns: std::borrow::Cow<'static, str>,
-    #[serde(rename = "@lab", default, skip_serializing_if = "Option::is_none")]
-    pub(super) lab: Option<LabId>,
-    #[serde(rename = "@cluster")]
-    pub(super) cluster: ClusterName,
-    #[serde(rename = "@name")]
-    pub(super) node: NodeName,
-}
-
-/// The tag that marks a network as a lab's.
-#[derive(Serialize, Deserialize)]
-pub(super) struct NetworkTag {
-    #[serde(rename = "@xmlns:regent")]
-    pub(super) xmlns: std::borrow::Cow<'static, str>,
-    #[serde(rename = "@lab")]
-    pub(super) lab: LabId,
-}
-
-#[derive(Serialize)]
-pub(super) struct Memory {
-    #[serde(rename = "@unit")]
-    unit: &'static str,
-    #[serde(rename = "$text")]
-    value: u64,
-}
-
-impl Memory {
-    pub(super) fn of(node: &NodePlan) -> Self {
-        Self {
-            unit: "bytes",
-            value: node.memory.0,
-        }
+impl Element {
+    pub(super) fn attr(mut self, name: &'static str, value: impl ToString) -> Self {
+        self.attributes.push((name, value.to_string()));
+        self
     }
 
-    pub(super) fn mib(mib: u64) -> Self {
-        Self {
-            unit: "bytes",
-            value: mib << 20,
-        }
+    pub(super) fn text(mut self, text: impl ToString) -> Self {
+        self.text = Some(text.to_string());
+        self
+    }
+
+    pub(super) fn child(self, child: Self) -> Self {
+        self.children([child])
+    }
+
+    pub(super) fn children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
+        self.children.extend(children);
+        self
+    }
+
+    /// Writes the document whose root is this element.
+    pub(super) fn document(&self) -> Result<String, XmlError> {
+        xml::to_string(self.name, self)
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct Address {
-    #[serde(rename = "@address")]
-    pub(super) address: String,
-}
-
-#[derive(Serialize)]
-pub(super) struct Interface<'a> {
-    #[serde(rename = "@type")]
-    kind: &'static str,
-    mac: Address,
-    source: NetworkSource<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    model: Option<Kind>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rom: Option<Rom>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    link: Option<State>,
-}
-
-impl<'a> Interface<'a> {
-    /// The node's interface on the cluster's network.
-    pub(super) fn of(plan: &'a Plan, node: &NodePlan) -> Self {
-        Self {
-            kind: "network",
-            mac: Address {
-                address: node.mac.to_string(),
-            },
-            source: NetworkSource {
-                network: &plan.network.name,
-            },
-            model: None,
-            rom: None,
-            link: None,
+impl Serialize for Element {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(None)?;
+        for (name, value) in &self.attributes {
+            fields.serialize_entry(&format!("@{name}"), value)?;
         }
-    }
-
-    /// Makes it a virtio device without the network boot ROM, which is unused and slows the boot.
-    pub(super) fn virtio(self) -> Self {
-        Self {
-            model: Some(Kind { kind: "virtio" }),
-            rom: Some(Rom { enabled: "no" }),
-            ..self
+        if let Some(text) = &self.text {
+            fields.serialize_entry("$text", text)?;
         }
-    }
-
-    /// Sets the link state.
-    pub(super) fn linked(self, state: Link) -> Self {
-        let state = match state {
-            Link::Up => "up",
-            Link::Down => "down",
-        };
-        Self {
-            link: Some(State { state }),
-            ..self
+        for child in &self.children {
+            fields.serialize_entry(child.name, child)?;
         }
+        fields.end()
     }
 }
 
-/// Whether an interface's cable is plugged in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Link {
-    /// Plugged in.
-    Up,
-    /// Unplugged: the guest sees no carrier.
-    Down,
+/// An amount of memory or storage.
+pub(super) fn size(name: &'static str, bytes: u64) -> Element {
+    element(name).attr("unit", "bytes").text(bytes)
 }
 
-#[derive(Serialize)]
-struct State {
-    #[serde(rename = "@state")]
-    state: &'static str,
+/// The tag that marks a domain as a lab's. `lab` is `None` in a document that is only displayed.
+pub(super) fn metadata(lab: Option<&LabId>, plan: &Plan, node: &NodeName) -> Element {
+    let mut tag = element("regent:node").attr("xmlns:regent", TAG);
+    if let Some(lab) = lab {
+        tag = tag.attr("lab", lab);
+    }
+    element("metadata").child(tag.attr("cluster", &plan.cluster).attr("name", node))
 }
 
-#[derive(Serialize)]
-struct NetworkSource<'a> {
-    #[serde(rename = "@network")]
-    network: &'a str,
+/// Starts a node's domain, with its identity and its memory.
+pub(super) fn domain(kind: &str, lab: Option<&LabId>, plan: &Plan, node: &NodePlan) -> Element {
+    element("domain")
+        .attr("type", kind)
+        .child(element("name").text(&node.domain))
+        .child(element("uuid").text(node.uuid))
+        .child(metadata(lab, plan, &node.name))
+        .child(size("memory", node.memory.0))
 }
 
-/// An element with only a `type` attribute.
-#[derive(Serialize)]
-pub(super) struct Kind {
-    #[serde(rename = "@type")]
-    pub(super) kind: &'static str,
+/// What libvirt does when a domain powers off, reboots or crashes.
+pub(super) fn lifecycle(on_reboot: &str) -> [Element; 3] {
+    [
+        element("on_poweroff").text("destroy"),
+        element("on_reboot").text(on_reboot),
+        // A crashed node stays down until it is healed.
+        element("on_crash").text("destroy"),
+    ]
 }
 
-/// An element with only a `model` attribute.
-#[derive(Serialize)]
-pub(super) struct Model {
-    #[serde(rename = "@model")]
-    pub(super) model: &'static str,
-}
-
-#[derive(Serialize)]
-struct Rom {
-    #[serde(rename = "@enabled")]
-    enabled: &'static str,
+/// The node's interface on the cluster's network.
+pub(super) fn interface(plan: &Plan, node: &NodePlan) -> Element {
+    element("interface")
+        .attr("type", "network")
+        .child(element("mac").attr("address", node.mac))
+        .child(element("source").attr("network", &plan.network.name))
 }

@@ -1,6 +1,5 @@
 //! Writes libvirt's XML for networks, domains, storage pools and volumes, and reads regent's tags from it.
 
-mod document;
 mod element;
 mod files;
 mod lxc;
@@ -11,9 +10,9 @@ mod read;
 pub mod share;
 pub mod volume;
 
-pub use element::{Link, TAG};
+pub use element::TAG;
 pub use files::{CONSOLE, CREDENTIALS, DISK, MachineFiles};
 pub use lxc::{DATA_DIRECTORIES, lxc_domain};
 pub use network::network;
-pub use qemu::{Accelerator, DISK_TARGET, Machine, qemu_domain, qemu_link, trial_domain};
+pub use qemu::{Accelerator, DISK_TARGET, Link, Machine, qemu_domain, qemu_link, trial_domain};
 pub use read::{Owner, accelerator, interfaces, network_tag, qemu_owner, tag};

@@ -4,17 +4,13 @@ use std::fmt;
 
 use camino::Utf8Path;
 
-use super::document::{
-    Backend, Controller, Cpu, Device, Devices, Disk, DiskDriver, Domain, Entry, Features, File, Os,
-    Rng, Serial, Sysinfo, Target, Video,
-};
-use super::element::{Interface, Kind, Link, Memory, Metadata, Model};
+use super::element::{Element, domain, element, interface, lifecycle, metadata, size};
 use super::files::{CREDENTIALS, MachineFiles};
-use super::share::{self, Filesystem};
+use super::share;
 use crate::name::{LabId, NodeName};
 use crate::plan::render::node_clock;
 use crate::plan::{NodePlan, Plan};
-use crate::xml::{self, XmlError};
+use crate::xml::XmlError;
 
 /// The way in which a guest's CPUs run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +74,15 @@ pub struct Machine<'a> {
     pub files: &'a MachineFiles,
 }
 
+/// Whether an interface's cable is plugged in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Link {
+    /// Plugged in.
+    Up,
+    /// Unplugged: the guest sees no carrier.
+    Down,
+}
+
 /// The disk's name, for libvirt and in the guest.
 pub const DISK_TARGET: &str = "vda";
 
@@ -107,105 +112,101 @@ pub fn qemu_domain(
         .iter()
         .zip(&files.credentials)
         .chain(has_mounts.then_some((&share::CREDENTIAL, &fstab)))
-        .map(|(name, file)| Entry {
-            name: format!("opt/io.systemd.credentials/{name}"),
-            file: file.to_string(),
-        })
-        .collect();
-    xml::to_string(
-        "domain",
-        &Domain {
-            kind: accelerator.domain_type(),
-            name: &node.domain,
-            uuid: Some(node.uuid.to_string()),
-            metadata: Metadata::of(lab, plan, &node.name),
-            memory: Memory::of(node),
-            memory_backing: has_mounts.then_some(share::SHARED_MEMORY),
-            vcpu: node.cpus,
-            sysinfo: Some(Sysinfo {
-                kind: "fwcfg",
-                entries,
-            }),
-            os: Os::of(machine.kernel, machine.initrd, arguments),
-            // Without ACPI the guest would ignore its power button and not find fw_cfg.
-            features: Features { acpi: (), apic: () },
-            cpu: Cpu {
-                mode: accelerator.processor(),
-            },
-            on_poweroff: "destroy",
-            on_reboot: "restart",
-            // A crashed node stays down until it is healed.
-            on_crash: "destroy",
-            devices: Devices {
-                list: devices(plan, node, files),
-            },
-        },
-    )
+        .map(|(name, file)| {
+            element("entry")
+                .attr("name", format!("opt/io.systemd.credentials/{name}"))
+                .attr("file", file)
+        });
+    domain(accelerator.domain_type(), lab, plan, node)
+        .children(has_mounts.then(share::memory_backing))
+        .child(element("vcpu").text(node.cpus))
+        .child(element("sysinfo").attr("type", "fwcfg").children(entries))
+        .children(platform(machine, accelerator, &arguments))
+        .children(lifecycle("restart"))
+        .child(devices(plan, node, files))
+        .document()
+}
+
+/// The kernel that a machine boots, its board and its CPU.
+fn platform(machine: &Machine<'_>, accelerator: Accelerator, arguments: &str) -> [Element; 3] {
+    [
+        element("os")
+            .child(element("type").attr("machine", "q35").text("hvm"))
+            .child(element("kernel").text(machine.kernel))
+            .child(element("initrd").text(machine.initrd))
+            .child(element("cmdline").text(arguments)),
+        // Without ACPI the guest would ignore its power button and not find fw_cfg.
+        element("features").children(["acpi", "apic"].map(element)),
+        element("cpu").attr("mode", accelerator.processor()),
+    ]
 }
 
 /// Renders only a node's interface, with a link state. All else must match its domain document.
 pub fn qemu_link(plan: &Plan, node: &NodePlan, link: Link) -> Result<String, XmlError> {
-    xml::to_string(
-        "interface",
-        &Interface::of(plan, node).virtio().linked(link),
-    )
+    let state = match link {
+        Link::Up => "up",
+        Link::Down => "down",
+    };
+    let link = element("link").attr("state", state);
+    virtio_interface(plan, node).child(link).document()
 }
 
-fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Device<'a>> {
-    let shared = Filesystem::of(&files.disk.with_file_name(share::DIRECTORY));
-    vec![
-        Device::Disk(Disk {
-            kind: "file",
-            device: "disk",
-            driver: DiskDriver {
-                name: "qemu",
-                kind: "qcow2",
-                // A guest's sync returns only after the host has synced the file (fdatasync), including qcow2's tables.
-                // etcd's writes therefore survive a crash of QEMU, and of the host if its disk honours syncs. `unsafe`
-                // would keep those tables in QEMU's memory. `none` would bypass the page cache, and read the shared
-                // base disk once per node.
-                cache: "writeback",
-                // `native` needs a cache mode without the page cache.
-                io: "threads",
-                discard: "unmap",
-            },
-            source: File {
-                file: files.disk.to_string(),
-            },
-            target: Target {
-                dev: DISK_TARGET,
-                bus: "virtio",
-            },
-        }),
-        Device::Interface(Interface::of(plan, node).virtio()),
-        // Logs the guest's kernel and systemd from the first line, to diagnose failed boots.
-        Device::Serial(Serial::to(&files.console)),
+/// The node's interface, without the network boot ROM, which is unused and slows the boot.
+fn virtio_interface(plan: &Plan, node: &NodePlan) -> Element {
+    interface(plan, node)
+        .child(element("model").attr("type", "virtio"))
+        .child(element("rom").attr("enabled", "no"))
+}
+
+fn devices(plan: &Plan, node: &NodePlan, files: &MachineFiles) -> Element {
+    let shared = share::filesystem(&files.disk.with_file_name(share::DIRECTORY));
+    let entropy = element("backend")
+        .attr("model", "random")
+        .text("/dev/urandom");
+    element("devices")
+        .child(disk(&files.disk))
+        .child(virtio_interface(plan, node))
+        .child(serial(&files.console))
         // Keys are generated early, when the guest has little entropy.
-        Device::Rng(Rng {
-            model: "virtio",
-            backend: Backend {
-                model: "random",
-                source: "/dev/urandom",
-            },
-        }),
-    ]
-    .into_iter()
-    .chain((!node.mounts.is_empty()).then_some(Device::Filesystem(shared)))
-    .chain(unwanted())
-    .collect()
+        .child(element("rng").attr("model", "virtio").child(entropy))
+        .children((!node.mounts.is_empty()).then_some(shared))
+        .children(unwanted())
+}
+
+fn disk(file: &Utf8Path) -> Element {
+    let driver = element("driver")
+        .attr("name", "qemu")
+        .attr("type", "qcow2")
+        // A guest's sync returns only after the host has synced the file (fdatasync), including qcow2's tables. etcd's
+        // writes therefore survive a crash of QEMU, and of the host if its disk honours syncs. `unsafe` would keep those
+        // tables in QEMU's memory. `none` would bypass the page cache, and read the shared base disk once per node.
+        .attr("cache", "writeback")
+        // `native` needs a cache mode without the page cache.
+        .attr("io", "threads")
+        .attr("discard", "unmap");
+    let target = element("target")
+        .attr("dev", DISK_TARGET)
+        .attr("bus", "virtio");
+    element("disk")
+        .attr("type", "file")
+        .attr("device", "disk")
+        .children([driver, element("source").attr("file", file), target])
+}
+
+/// Logs the guest's kernel and systemd from the first line, to diagnose failed boots.
+fn serial(log: &Utf8Path) -> Element {
+    let source = element("source").attr("path", log).attr("append", "on");
+    element("serial").attr("type", "file").child(source)
 }
 
 /// Disables devices that libvirt would add. A node always has its planned memory.
-fn unwanted<'a>() -> [Device<'a>; 3] {
+fn unwanted() -> [Element; 3] {
     [
-        Device::Controller(Controller {
-            kind: "usb",
-            model: "none",
-        }),
-        Device::Video(Video {
-            model: Kind { kind: "none" },
-        }),
-        Device::Memballoon(Model { model: "none" }),
+        element("controller")
+            .attr("type", "usb")
+            .attr("model", "none"),
+        element("video").child(element("model").attr("type", "none")),
+        element("memballoon").attr("model", "none"),
     ]
 }
 
@@ -218,34 +219,17 @@ pub fn trial_domain(
     machine: &Machine<'_>,
 ) -> Result<String, XmlError> {
     let accelerator = machine.accelerator;
-    let devices = [Device::Serial(Serial::to(&machine.files.console))];
-    xml::to_string(
-        "domain",
-        &Domain {
-            kind: accelerator.domain_type(),
-            name: &format!("{}-{name}", plan.cluster),
-            uuid: None,
-            metadata: Metadata::of(lab, plan, name),
-            memory: Memory::mib(256),
-            memory_backing: None,
-            vcpu: 1,
-            sysinfo: None,
-            os: Os::of(
-                machine.kernel,
-                machine.initrd,
-                format!("{} regent.probe panic=-1", accelerator.kernel_arguments()),
-            ),
-            features: Features { acpi: (), apic: () },
-            cpu: Cpu {
-                mode: accelerator.processor(),
-            },
-            on_poweroff: "destroy",
-            // A CPU that cannot continue resets.
-            on_reboot: "destroy",
-            on_crash: "destroy",
-            devices: Devices {
-                list: devices.into_iter().chain(unwanted()).collect(),
-            },
-        },
-    )
+    let arguments = format!("{} regent.probe panic=-1", accelerator.kernel_arguments());
+    let console = serial(&machine.files.console);
+    element("domain")
+        .attr("type", accelerator.domain_type())
+        .child(element("name").text(format!("{}-{name}", plan.cluster)))
+        .child(metadata(lab, plan, name))
+        .child(size("memory", 256 << 20))
+        .child(element("vcpu").text(1))
+        .children(platform(machine, accelerator, &arguments))
+        // A CPU that cannot continue resets.
+        .children(lifecycle("destroy"))
+        .child(element("devices").child(console).children(unwanted()))
+        .document()
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::Accelerator;
-use super::element::{NetworkTag, TAG, Tag};
+use super::element::TAG;
 use crate::name::{ClusterName, LabId, NodeName};
 use crate::xml::{self, XmlError};
 
@@ -29,6 +29,17 @@ pub fn tag(domain: &str) -> Option<Owner> {
         // The prefix is dropped in reading; libvirt keeps ours in any case.
         node: Tag,
     }
+    #[derive(Deserialize)]
+    struct Tag {
+        #[serde(rename = "@xmlns:regent")]
+        xmlns: String,
+        #[serde(rename = "@lab", default)]
+        lab: Option<LabId>,
+        #[serde(rename = "@cluster")]
+        cluster: ClusterName,
+        #[serde(rename = "@name")]
+        node: NodeName,
+    }
     let tag = xml::from_str::<Document>(domain).ok()?.metadata.node;
     (tag.xmlns == TAG).then_some(Owner {
         lab: tag.lab,
@@ -45,7 +56,14 @@ pub fn network_tag(network: &str) -> Option<LabId> {
     }
     #[derive(Deserialize)]
     struct Holder {
-        network: NetworkTag,
+        network: Tag,
+    }
+    #[derive(Deserialize)]
+    struct Tag {
+        #[serde(rename = "@xmlns:regent")]
+        xmlns: String,
+        #[serde(rename = "@lab")]
+        lab: LabId,
     }
     let tag = xml::from_str::<Document>(network).ok()?.metadata.network;
     (tag.xmlns == TAG).then_some(tag.lab)

@@ -1,9 +1,8 @@
 //! The host's directories on a virtual machine. One virtiofs share holds them all, and the guest binds each to its path.
 
 use camino::Utf8Path;
-use serde::Serialize;
 
-use super::element::Kind;
+use super::element::{Element, element};
 use crate::plan::{Mount, NodePlan};
 
 /// The directory, beside the node's disk, below which the lab mounts them.
@@ -46,47 +45,17 @@ fn escaped(path: &Utf8Path) -> String {
     path.as_str().chars().map(escape).collect()
 }
 
-#[derive(Serialize)]
-pub(super) struct Filesystem {
-    driver: Kind,
-    source: Directory,
-    target: Directory,
-}
-
-impl Filesystem {
-    pub(super) fn of(directory: &Utf8Path) -> Self {
-        Self {
-            driver: Kind { kind: "virtiofs" },
-            source: Directory {
-                dir: directory.to_string(),
-            },
-            target: Directory {
-                dir: TAG.to_owned(),
-            },
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct Directory {
-    #[serde(rename = "@dir")]
-    dir: String,
-}
-
-#[derive(Serialize)]
-pub(super) struct MemoryBacking {
-    source: Kind,
-    access: Access,
-}
-
-#[derive(Serialize)]
-struct Access {
-    #[serde(rename = "@mode")]
-    mode: &'static str,
+/// The device that shares a directory of the host.
+pub(super) fn filesystem(directory: &Utf8Path) -> Element {
+    element("filesystem")
+        .child(element("driver").attr("type", "virtiofs"))
+        .child(element("source").attr("dir", directory))
+        .child(element("target").attr("dir", TAG))
 }
 
 /// virtiofsd reads and writes the guest's memory.
-pub(super) const SHARED_MEMORY: MemoryBacking = MemoryBacking {
-    source: Kind { kind: "memfd" },
-    access: Access { mode: "shared" },
-};
+pub(super) fn memory_backing() -> Element {
+    element("memoryBacking")
+        .child(element("source").attr("type", "memfd"))
+        .child(element("access").attr("mode", "shared"))
+}

@@ -1,8 +1,9 @@
 //! The storage pool for virtual machines on a remote host.
 
 use camino::{Utf8Path, Utf8PathBuf};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
+use super::element::{Element, element, size};
 use crate::name::{ClusterName, NodeName};
 use crate::xml::{self, XmlError};
 
@@ -37,19 +38,13 @@ pub fn is_of_cluster(volume: &str, cluster: &ClusterName) -> bool {
 
 /// Renders the pool. QEMU's user can open files in it by name, but cannot list it.
 pub fn pool() -> Result<String, XmlError> {
-    xml::to_string(
-        "pool",
-        &Pool {
-            kind: "dir",
-            name: POOL,
-            uuid: POOL_UUID,
-            target: Target {
-                path: Some(DIRECTORY),
-                format: None,
-                permissions: Permissions { mode: "0711" },
-            },
-        },
-    )
+    let path = element("path").text(DIRECTORY);
+    element("pool")
+        .attr("type", "dir")
+        .child(element("name").text(POOL))
+        .child(element("uuid").text(POOL_UUID))
+        .child(element("target").child(path).child(permissions("0711")))
+        .document()
 }
 
 /// Reads the identifier from a pool's document.
@@ -64,99 +59,29 @@ pub fn pool_uuid(pool: &str) -> Result<String, XmlError> {
 /// Renders a raw volume of `bytes` bytes. A `secret` volume is readable only by its owner.
 pub fn raw_volume(name: &str, bytes: u64, secret: bool) -> Result<String, XmlError> {
     let mode = if secret { "0600" } else { "0644" };
-    volume(name, bytes, "raw", mode, None)
+    volume(name, bytes, "raw", mode).document()
 }
 
 /// Renders a copy-on-write volume that is backed by `below`.
 pub fn overlay_volume(name: &str, bytes: u64, below: &Utf8Path) -> Result<String, XmlError> {
-    let below = Backing {
-        path: below.as_str(),
-        format: Format { kind: "raw" },
-    };
-    volume(name, bytes, "qcow2", "0600", Some(below))
+    let below = element("backingStore")
+        .child(element("path").text(below))
+        .child(element("format").attr("type", "raw"));
+    volume(name, bytes, "qcow2", "0600").child(below).document()
 }
 
-fn volume(
-    name: &str,
-    bytes: u64,
-    format: &'static str,
-    mode: &'static str,
-    below: Option<Backing<'_>>,
-) -> Result<String, XmlError> {
-    xml::to_string(
-        "volume",
-        &Volume {
-            name,
-            capacity: Bytes {
-                unit: "bytes",
-                value: bytes,
-            },
-            // The volume is sparse.
-            allocation: Bytes {
-                unit: "bytes",
-                value: 0,
-            },
-            target: Target {
-                path: None,
-                format: Some(Format { kind: format }),
-                permissions: Permissions { mode },
-            },
-            below,
-        },
-    )
+fn volume(name: &str, bytes: u64, format: &str, mode: &str) -> Element {
+    let format = element("format").attr("type", format);
+    element("volume")
+        .child(element("name").text(name))
+        .child(size("capacity", bytes))
+        // The volume is sparse.
+        .child(size("allocation", 0))
+        .child(element("target").child(format).child(permissions(mode)))
 }
 
-#[derive(Serialize)]
-struct Pool {
-    #[serde(rename = "@type")]
-    kind: &'static str,
-    name: &'static str,
-    uuid: &'static str,
-    target: Target,
-}
-
-#[derive(Serialize)]
-struct Target {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    format: Option<Format>,
-    permissions: Permissions,
-}
-
-#[derive(Serialize)]
-struct Permissions {
-    mode: &'static str,
-}
-
-#[derive(Serialize)]
-struct Format {
-    #[serde(rename = "@type")]
-    kind: &'static str,
-}
-
-#[derive(Serialize)]
-struct Volume<'a> {
-    name: &'a str,
-    capacity: Bytes,
-    allocation: Bytes,
-    target: Target,
-    #[serde(rename = "backingStore", skip_serializing_if = "Option::is_none")]
-    below: Option<Backing<'a>>,
-}
-
-#[derive(Serialize)]
-struct Bytes {
-    #[serde(rename = "@unit")]
-    unit: &'static str,
-    #[serde(rename = "$text")]
-    value: u64,
-}
-
-#[derive(Serialize)]
-struct Backing<'a> {
-    path: &'a str,
-    format: Format,
+fn permissions(mode: &str) -> Element {
+    element("permissions").child(element("mode").text(mode))
 }
 
 #[cfg(test)]
