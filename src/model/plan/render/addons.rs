@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::fill;
 use crate::config::yaml;
 use crate::plan::{Addon, CONTROL_PLANE, Plan};
 
@@ -61,12 +62,11 @@ pub(crate) fn manifest(plan: &Plan, addon: Addon) -> Result<String, yaml::Error>
 /// Replaces the `@NAME@` placeholders: addresses, and the images of the plan.
 fn fill_in(plan: &Plan, template: &str) -> String {
     let pool = plan.addons.load_balancer.map(|range| range.to_string());
-    let mut text = template
-        .replace("@pool@", &pool.unwrap_or_default())
-        .replace("@pods@", &plan.network.pod_subnet.to_string());
+    let (pool, pods) = (pool.unwrap_or_default(), plan.network.pod_subnet);
+    let mut text = fill(template, &[("pool", &pool), ("pods", &pods)]);
     for (name, archive) in &plan.addons.images {
         let reference = archive.names.first().map_or("", String::as_str);
-        text = text.replace(&format!("@{name}@"), reference);
+        text = fill(&text, &[(name, &reference)]);
     }
     text
 }

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use super::fill;
 use crate::config::layout::CERTIFICATES_DIR;
 use crate::name::ClusterName;
 use crate::plan::{BackupPlan, Layout};
@@ -163,112 +164,37 @@ pub fn script_for(
     plan: &BackupPlan,
 ) -> String {
     let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-    let nodes = nodes.join(" ");
-    let BackupPlan {
-        recipient,
-        keep,
-        to,
-        every,
-    } = plan;
-    let patience = 2 * every.duration().as_secs();
-    let (pack, etcd, id) = (pack_for(layout), etcd_for(layout), id_for(layout));
-    let (inspect, about_layout) = (inspect_for(layout), about_layout(layout));
-    let (data, ca) = (&layout.etcd_data_dir, layout.ca());
-    let keys = REQUIRED_KEYS
-        .map(|key| format!("kubernetes/{key}"))
-        .join(" ");
-    let rejected = rejected(cluster);
-    format!(
-        r#"#!/bin/sh
-# Written by regent: `backup` in cluster.yaml.
-set -eu
-umask 077
-cluster={cluster}
-recipient={recipient}
-to={to}
-keep={keep}
-{etcd}number() {{ sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"; }}
-{inspect}
-# A node has this before it is in a cluster, and etcd takes its time after a power cut. The next try is a whole period later.
-turns=20
-[ "${{1:-}}" = now ] || until [ -e $pki/healthcheck-client.crt ] && etcd get regent --keys-only --command-timeout 5s >/dev/null 2>&1; do
-    [ ! -e $pki/healthcheck-client.crt ] || turns=$((turns - 1))
-    [ $turns -gt 0 ] || break
-    sleep 15
-done
-{id}[ "${{1:-}}" = now ] || for member in {nodes}; do
-    [ -z "$(ip -o address show to "$member/32")" ] || break
-    last=$(etcd get {MADE} --print-value-only --command-timeout 3s 2>/dev/null) || continue
-    now=$(date +%s)
-    [ -n "$last" ] || etcd put {MADE} $now >/dev/null || true
-    if [ $((now - ${{last:-$now}})) -lt {patience} ]; then
-        echo "$member makes it"
-        exit 0
-    fi
-done
-unset member
-mkdir -p /run/regent
-# It may be another machine's, which is gone.
-timeout -s KILL 10 sh -c 'mkdir -p "$1" && ls "$1" >/dev/null' - "$to" || {{ echo "$to does not answer" >&2; exit 1; }}
-exec 9>/run/regent/backup.lock
-flock 9
-# What one left here that was cut off. Others may write into the same directory: other clusters, other nodes.
-rm -rf /var/lib/regent/.backup.?????? "$to/.$cluster-$id"-????????T??????Z.age."$(hostname)"
-# Once it has answered this, a member that was behind has all that was acknowledged before.
-etcd get regent --keys-only --command-timeout 30s >/dev/null || {{
-    echo "etcd has no quorum: what it acknowledged last may be missing on this node" >&2
-    exit 1
-}}
-# For a moment there is twice as much as etcd has beside it: a full disk would end it.
-needed=$(($(du -sk {data}/member/snap | cut -f 1) * 2 + 262144))
-free=$(df -k --output=avail /var/lib/regent | tail -n 1)
-if [ $needed -gt $free ]; then
-    echo "there is no room for a backup: it takes $((needed / 1024)) MiB for a moment, and $((free / 1024)) MiB are free" >&2
-    exit 1
-fi
-work=$(mktemp -d /var/lib/regent/.backup.XXXXXX)
-trap 'rm -rf "$work"' EXIT
-trap 'exit 130' HUP INT TERM
-cd "$work"
-[ "${{1:-}}" != now ] || cat >{RECORD}
-# The keys first: once a rotation has written every Secret by a new one, the old one goes.
-{pack} >{FILES_OF_KUBEADM}
-etcd snapshot save {SNAPSHOT} >log 2>&1 || {{ cat log >&2; exit 1; }}
-rm -f log
-etcdutl snapshot status {SNAPSHOT} -w json >status.json
-revision=$(number revision <status.json)
-at=$(date -u +%Y%m%dT%H%M%SZ)
-ca=$(sha256sum {ca} | cut -d ' ' -f 1)
-version=$(cluster_version {FILES_OF_KUBEADM})
-missing=$(missing_keys {FILES_OF_KUBEADM} {keys})
-[ -n "$version" ] || missing="$missing (the version of Kubernetes)"
-[ -n "$revision" ] || missing="$missing (etcd's revision)"
-cat >{ABOUT} <<ABOUT
-{{"version":1,"cluster":"$cluster","node":"$(node_name)","at":"$at","kubernetes":"$version","revision":$revision,"ca":"$ca"{about_layout}}}
-ABOUT
-rm -f status.json
-sha256sum * >{SUMS}
-name=$cluster-$id-$at.age
-part=$to/.$name.$(hostname)
-tar --remove-files -cf backup.tar {ABOUT} {SUMS} $(ls | grep -v -e {ABOUT} -e {SUMS})
-age -r $recipient -o "$part" backup.tar
-sync "$part"
-if [ -n "$missing" ]; then
-    mv "$part" "$to/{rejected}"
-    echo "the backup cannot be restored, and is kept as $to/{rejected}; it lacks:$missing" >&2
-    exit 1
-fi
-mv "$part" "$to/$name"
-sync "$to"
-etcd put {MADE} $(date +%s) >/dev/null || true
-if [ "${{2:-}}" = check ]; then
-    cat backup.tar
-else
-    {PRUNE}
-fi
-echo "{{\"path\":\"$to/$name\",\"sha256\":\"$(sha256sum "$to/$name" | cut -d ' ' -f 1)\",\"revision\":$revision}}"
-"#
-    )
+    let keys = REQUIRED_KEYS.map(|key| format!("kubernetes/{key}"));
+    let template = include_str!("backup/backup.sh");
+    let (_lint_settings, template) = template.split_once("\n\n").unwrap_or_default();
+    let script = fill(
+        template,
+        &[
+            ("cluster", cluster),
+            ("recipient", &plan.recipient),
+            ("to", &plan.to),
+            ("keep", &plan.keep),
+            ("patience", &(2 * plan.every.duration().as_secs())),
+            ("nodes", &nodes.join(" ")),
+            ("keys", &keys.join(" ")),
+            ("rejected", &rejected(cluster)),
+            ("data", &layout.etcd_data_dir),
+            ("ca", &layout.ca()),
+            ("about_layout", &about_layout(layout)),
+            ("etcd", &etcd_for(layout).trim_end()),
+            ("id", &id_for(layout).trim_end()),
+            ("inspect", &inspect_for(layout)),
+            ("pack", &pack_for(layout)),
+            ("prune", &PRUNE),
+            ("made", &MADE),
+            ("about", &ABOUT),
+            ("files_of_kubeadm", &FILES_OF_KUBEADM),
+            ("record", &RECORD),
+            ("snapshot", &SNAPSHOT),
+            ("sums", &SUMS),
+        ],
+    );
+    format!("#!/bin/sh\n{script}")
 }
 
 /// Writes the unit that runs the script.

@@ -16,3 +16,12 @@ pub mod network;
 pub mod node_clock;
 
 pub use files::{FilesError, files};
+
+/// Replaces each `@name@` in a template.
+fn fill(template: &str, values: &[(&str, &dyn std::fmt::Display)]) -> String {
+    let mut text = template.to_owned();
+    for (name, value) in values {
+        text = text.replace(&format!("@{name}@"), &value.to_string());
+    }
+    text
+}

@@ -7,19 +7,7 @@ use super::*;
 
 /// Fake node programs. The node joins a cluster while the script waits, and a rotation of the Secrets key finishes
 /// during the snapshot.
-const PROGRAMS: &str = r#"
-age() { cp "$5" "$4"; }
-df() { echo "$FREE"; }
-etcdctl() {
-    case "$*" in *" snapshot save "*) echo saved >etcd.db; echo "the new key" >"$pki/../secrets.key" ;; esac
-}
-etcdutl() { echo '{"revision":7}'; }
-ip() { echo "its own"; }
-kubeadm() { echo v1.36.3; }
-kubelet() { echo Kubernetes v1.34.4; }
-hostname() { echo "${HOST:-m1}"; }
-sleep() { touch "$pki/healthcheck-client.crt"; }
-"#;
+const PROGRAMS: &str = include_str!("fake-programs.sh");
 
 /// The name of a backup that was made while the clock was wrong.
 const OLD: &str = "demo-e3b0c442-21000101T000000Z.age";

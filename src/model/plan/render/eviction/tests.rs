@@ -21,24 +21,14 @@ fn evict(ping_status: u8, has_quorum: bool, endpoints: &str) -> String {
         .map(|address| json!({"addresses": [address]}));
     let slice =
         json!({"metadata": {"resourceVersion": "41"}, "endpoints": Vec::from_iter(endpoints)});
-    let stand_ins = format!(
-        r#"
-ping() {{ return {ping_status}; }}
-curl() {{
-    case $* in
-    *10.0.1.1*) false ;;
-    */range) {has_quorum} ;;
-    */deleterange) echo "delete $(echo "$*" | cut -d '"' -f 4 | base64 -d)" >>changes ;;
-    *PATCH*) echo "patch $(echo "$*" | grep -o '"41"\|/endpoints/[0-9]' | xargs)" >>changes ;;
-    *https://10.0.0.1:6443/*) echo '{slice:#}' ;;
-    esac
-}}
-"#
-    );
+    let stand_ins = include_str!("fake-programs.sh");
     let script = format!("{stand_ins}{SCRIPT}\n: >changes\nevict 10.0.0.2 >/dev/null\ncat changes");
     let mut shell = Command::new("sh");
     shell
         .args(["-c", &script, "sh", "manifest", "/dev/null"])
+        .env("PING_STATUS", ping_status.to_string())
+        .env("HAS_QUORUM", has_quorum.to_string())
+        .env("ENDPOINT_SLICE", format!("{slice:#}"))
         .env("RUNTIME_DIRECTORY", ".");
     let output = shell.current_dir(&directory).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
