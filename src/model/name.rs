@@ -69,17 +69,21 @@ fn short(name: String, kind: &'static str, max: usize) -> Result<String, NameErr
     Ok(name)
 }
 
+/// Whether a text is one label of a host name (RFC 1123), in lower case.
+pub(crate) fn is_label(text: &str) -> bool {
+    let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    (1..=63).contains(&text.len()) && text.bytes().all(allowed) && text.trim_matches('-') == text
+}
+
+/// Whether a text is a host name in lower case, without a trailing dot.
+pub(crate) fn is_host_name(text: &str) -> bool {
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
 /// Validates a host name, which kubelets use as the Node name (RFC 1123).
 fn host(name: String, kind: &'static str, max: usize) -> Result<String, NameError> {
     let name = short(name, kind, max)?;
-    let part = |part: &str| {
-        let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        !part.is_empty()
-            && part.bytes().all(inner)
-            && !part.starts_with('-')
-            && !part.ends_with('-')
-    };
-    match name.split('.').all(part) {
+    match is_host_name(&name) {
         true => Ok(name),
         false => Err(NameError::Host(name)),
     }
@@ -87,11 +91,7 @@ fn host(name: String, kind: &'static str, max: usize) -> Result<String, NameErro
 
 fn label(name: String, kind: &'static str, max: usize) -> Result<String, NameError> {
     let name = short(name, kind, max)?;
-    let inner = name
-        .bytes()
-        .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-    let first = name.starts_with(|c: char| c.is_ascii_lowercase());
-    if !inner || !first || name.ends_with('-') {
+    if !is_label(&name) || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
         return Err(NameError::Characters { name, kind });
     }
     Ok(name)

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::diagnostic::{Mark, ValueError};
-use super::lists::{fields, is_host_name, read_items, required};
+use super::lists::{fields, read_items, required};
 use super::reader::Positions;
 use super::rule::{Rule, switch};
 use super::section::section;
 use super::{ClusterSpec, Connect};
 use crate::config::yaml::{Node, Value};
+use crate::name::is_label;
 
 /// The maximum number of entries in `ports`. Each takes a process.
 const MAX_PORTS: usize = 64;
@@ -107,7 +108,7 @@ impl fmt::Display for PortTarget {
     }
 }
 
-fn port_schema() -> serde_json::Value {
+pub(super) fn port_schema() -> serde_json::Value {
     json!({"type": ["integer", "string"], "pattern": "^[1-9][0-9]*$", "minimum": 1, "maximum": u16::MAX})
 }
 
@@ -202,10 +203,6 @@ fn listen_address(text: &str) -> Result<IpAddr, ValueError> {
                 .hint("write one of the host's addresses, or `0.0.0.0` for all of them")
         }),
     }
-}
-
-fn is_label(text: &str) -> bool {
-    is_host_name(text) && !text.contains('.')
 }
 
 /// Reads `[NAMESPACE/]NAME`.

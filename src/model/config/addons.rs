@@ -5,12 +5,11 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use ipnet::Ipv4Net;
-use serde_json::json;
 
 use super::diagnostic::{Mark, ValueError};
 use super::layout::{FIRST_WORKER_HOST, SERVICE_HOSTS};
 use super::reader::Positions;
-use super::rule::{Rule, serde_as_text, switch};
+use super::rule::{optional, serde_as_text, switch};
 use super::section::section;
 use super::{ClusterSpec, PodNetwork};
 
@@ -27,7 +26,7 @@ section! {
         load_balancer "loadBalancer": bool = false, switch(), omit "std::ops::Not::not";
         /// The addresses for Services of type LoadBalancer: `FIRST-LAST` or a CIDR range, unused and within
         /// `network.cidr`. Required on servers. A lab defaults to the 13th to 20th address of `network.cidr`.
-        load_balancer_range "loadBalancerRange": Option<AddressRange> = None, range(), omit "Option::is_none";
+        load_balancer_range "loadBalancerRange": Option<AddressRange> = None, optional("198.18.0.200-198.18.0.250", str::parse), omit "Option::is_none";
         /// Installs metrics-server, for `kubectl top` and horizontal pod autoscaling.
         metrics_server "metricsServer": bool = false, switch(), omit "std::ops::Not::not";
     }
@@ -96,11 +95,6 @@ impl FromStr for AddressRange {
 }
 
 serde_as_text!(AddressRange, "a range of addresses");
-
-fn range() -> Rule<Option<AddressRange>> {
-    let schema = json!({"type": "string", "examples": ["198.18.0.200-198.18.0.250"]});
-    Rule::scalar(schema, |scalar| scalar.text.parse().map(Some))
-}
 
 impl ClusterSpec {
     /// The addresses for Services of type LoadBalancer, or `None` if that add-on is off.

@@ -4,12 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
 use super::quantity::{SECOND, duration_pattern, nanoseconds};
-use super::rule::{Rule, Spelling, serde_as_text};
+use super::rule::{Rule, Spelling, is_plain_directory, normalized, serde_as_text};
 
 /// The age public key (X25519) that backups are encrypted to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,11 +108,6 @@ impl Spelling for Period {
 
 serde_as_text!(Period, "an interval");
 
-/// A recipient.
-pub(super) fn recipient() -> Rule<Option<Recipient>> {
-    Rule::scalar(Recipient::schema(), |scalar| scalar.text.parse().map(Some))
-}
-
 /// Directories that cannot hold backups: the data being backed up, and memory file systems. Nodes have `/tmp` in
 /// memory, and `/var/lock` and `/var/run` in `/run`.
 const FORBIDDEN_DIRECTORIES: [&str; 9] = [
@@ -132,18 +127,7 @@ pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
     let schema =
         json!({"type": "string", "pattern": "^(/[A-Za-z0-9._-]+)+$", "examples": [example]});
     Rule::scalar(schema, move |scalar| {
-        let path = Utf8Path::new(scalar.text);
-        let plain = |part: &str| {
-            let takes = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-            !part.is_empty() && part.bytes().all(takes)
-        };
-        let mut parts = path.components();
-        let absolute = parts.next() == Some(Utf8Component::RootDir);
-        let names: Vec<_> = parts.collect();
-        let all = names
-            .iter()
-            .all(|part| matches!(part, Utf8Component::Normal(part) if plain(part)));
-        let place: Utf8PathBuf = path.components().collect();
+        let place = normalized(scalar.text);
         if let Some(taken) = FORBIDDEN_DIRECTORIES
             .iter()
             .find(|taken| place.starts_with(taken))
@@ -154,7 +138,7 @@ pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
                 )),
             );
         }
-        match absolute && !names.is_empty() && all {
+        match is_plain_directory(&place) && place != "/" {
             true => Ok(place),
             false => Err(ValueError::new(format!(
                 "`{}` is not a valid directory for backups",

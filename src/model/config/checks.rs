@@ -18,7 +18,7 @@ use self::values::{check_name, command, forwards, headers, some_text, statuses};
 use super::budgets::FailureShare;
 use super::diagnostic::ValueError;
 use super::rule::{Rule, Spelling, nested, optional_word, serde_as_text};
-use super::section::{Key, Section, section};
+use super::section::{Key, section};
 use super::suggest::list;
 use super::units::Limit;
 use super::yaml::Value;
@@ -98,18 +98,10 @@ section! {
 }
 
 /// The keys of a check, as a section.
-pub(super) static CHECK: Key = Key {
-    name: "",
-    doc: CheckSpec::ABOUT,
-    what: || nested::<CheckSpec>().what,
-};
+pub(super) static CHECK: Key = Key::of::<CheckSpec>();
 
 /// The keys of a check's `ledger`, as a section.
-pub(super) static LEDGER: Key = Key {
-    name: "",
-    doc: LedgerSpec::ABOUT,
-    what: || nested::<LedgerSpec>().what,
-};
+pub(super) static LEDGER: Key = Key::of::<LedgerSpec>();
 
 /// Where a check's connections start.
 #[derive(Debug, Clone, PartialEq, Eq)]

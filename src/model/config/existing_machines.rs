@@ -57,12 +57,6 @@ impl FromStr for EndpointName {
 
 serde_as_text!(EndpointName, "a host with a port");
 
-/// The name of an external load balancer.
-pub(super) fn endpoint_name() -> Rule<Option<EndpointName>> {
-    let schema = json!({"type": "string", "examples": ["api.example.org:6443"]});
-    Rule::scalar(schema, |scalar| scalar.text.parse().map(Some))
-}
-
 /// Returns a role's node count: the number of its machines, or `default` if it has none. [`check`] enforces the
 /// maximum.
 pub(super) fn counted(machines: usize, default: u8) -> u8 {

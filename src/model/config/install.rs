@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use serde_json::json;
-
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
-use super::rule::{Rule, Spelling as _};
+use super::rule::{Rule, Spelling as _, optional};
 use super::{Architecture, ClusterSpec, Install, MachineSpec};
-use crate::name::{NameError, NodeName};
+use crate::name::NodeName;
 
 impl ClusterSpec {
     /// Returns how the control-plane node or worker on this server is installed.
@@ -40,19 +38,12 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         let hint = "remove this line for a lab, or list them, such as `controlPlane: {machines: [root@192.0.2.11]}`";
         refuse("install", problem.to_owned(), hint);
     }
+    let is_container = "a dedicated load balancer is always a container";
+    let is_installed = "an adopted node is already installed and named";
     for (list, why) in [
-        (
-            "loadBalancer.machines",
-            "a dedicated load balancer is always a container",
-        ),
-        (
-            "controlPlane.adopted",
-            "an adopted node is already installed and named",
-        ),
-        (
-            "workers.adopted",
-            "an adopted node is already installed and named",
-        ),
+        ("loadBalancer.machines", is_container),
+        ("controlPlane.adopted", is_installed),
+        ("workers.adopted", is_installed),
     ] {
         for key in ["install", "name"] {
             let problem = format!("`{key}` does not apply here: {why}");
@@ -82,11 +73,6 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     marks
 }
 
-/// A machine's `install`.
-pub(super) fn of_machine() -> Rule<Option<Install>> {
-    Rule::scalar(Install::schema(), |scalar| scalar.text.parse().map(Some))
-}
-
 /// A machine's `architecture`. It also accepts the names that `uname -m` prints.
 pub(super) fn architecture() -> Rule<Architecture> {
     Rule::scalar(Architecture::schema(), |scalar| {
@@ -96,9 +82,7 @@ pub(super) fn architecture() -> Rule<Architecture> {
 
 /// A machine's `name`. Like the kubelet, it accepts a host name with capital letters.
 pub(super) fn node_name() -> Rule<Option<NodeName>> {
-    let schema = json!({"type": "string", "examples": ["server1"]});
-    Rule::scalar(schema, |scalar| {
-        let name = NodeName::of_host(scalar.text).map(Some);
-        name.map_err(|error: NameError| ValueError::new(error.to_string()))
+    optional("server1", |text| {
+        NodeName::of_host(text).map_err(|error| ValueError::new(error.to_string()))
     })
 }

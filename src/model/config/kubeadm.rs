@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use camino::Utf8PathBuf;
 
 use super::flags::{ExtraArgs, extra_args};
-use super::kubeadm_choices::{KubeProxyMode, kube_proxy_mode};
+use super::kubeadm_choices::KubeProxyMode;
 use super::kubeadm_layout::{self, bind_port, image_repository, node_directory};
 use super::kubelet::kubelet_config;
 use super::layout::{API_PORT, CERTIFICATES_DIR, ETCD_DATA_DIR};
 use super::node_files::{NodeFileSpec, node_files};
-use super::rule::{directory, nested};
+use super::rule::{directory, nested, optional_word};
 use super::section::section;
 use super::volumes::ExtraVolumes;
 
@@ -43,7 +43,7 @@ section! {
         kubelet_config "kubeletConfig": BTreeMap<String, serde_json::Value> = BTreeMap::new(), kubelet_config(), omit "BTreeMap::is_empty";
         /// kube-proxy's mode in a cluster that regent creates, `nftables` by default. `iptables` and `ipvs` need
         /// upstream's images. `none` installs no kube-proxy. Cannot be changed after the cluster is created.
-        kube_proxy "kubeProxy": Option<KubeProxyMode> = None, kube_proxy_mode(), omit "Option::is_none";
+        kube_proxy "kubeProxy": Option<KubeProxyMode> = None, optional_word(), omit "Option::is_none";
         /// A directory of kubeadm patches, relative to this file. Files are named `TARGET[SUFFIX][+TYPE].yaml` or
         /// `.json`, as for `kubeadm init --patches`. The patches apply on every node.
         patches "patches": Option<Utf8PathBuf> = None, directory("patches"), omit "Option::is_none";

@@ -9,7 +9,7 @@ use super::ClusterSpec;
 use super::choice::{choose, words};
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
-use super::rule::{Rule, Spelling, serde_as_text};
+use super::rule::{Spelling, serde_as_text};
 
 /// How kube-proxy implements Services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,10 +27,6 @@ pub enum KubeProxyMode {
 
 words!(KubeProxyMode, "a mode of kube-proxy",
     "nftables" => Self::Nftables, "iptables" => Self::Iptables, "ipvs" => Self::Ipvs, "none" => Self::None);
-
-pub(super) fn kube_proxy_mode() -> Rule<Option<KubeProxyMode>> {
-    Rule::scalar(KubeProxyMode::schema(), |it| it.text.parse().map(Some))
-}
 
 /// Refuses a cluster in which nothing would implement Services.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {

@@ -1,6 +1,6 @@
 //! The keys for a cluster whose API port, directories or image repository differ from kubeadm's defaults.
 
-use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
+use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::json;
 
 use super::ClusterSpec;
@@ -8,7 +8,7 @@ use super::diagnostic::{Mark, ValueError};
 use super::layout::{API_PORT, CERTIFICATES_DIR, ETCD_DATA_DIR};
 use super::reader::Positions;
 use super::registries::{check_repository, parse_host};
-use super::rule::Rule;
+use super::rule::{Rule, is_plain_directory, normalized};
 
 const CERTIFICATES: &str = "kubeadm.certificatesDir";
 const ETCD_DATA: &str = "kubeadm.etcdDataDir";
@@ -57,9 +57,8 @@ pub(super) fn is_default_etcd_data_dir(path: &Utf8Path) -> bool {
 
 /// The API servers' port.
 pub(super) fn bind_port() -> Rule<u16> {
-    let schema = json!({
-        "type": ["integer", "string"], "pattern": "^[1-9][0-9]*$", "minimum": 1, "maximum": u16::MAX, "examples": [8443],
-    });
+    let mut schema = super::access::port_schema();
+    schema["examples"] = json!([8443]);
     Rule::scalar(schema, |scalar| {
         let text = scalar.text;
         let problem = match text.parse() {
@@ -79,10 +78,8 @@ pub(super) fn node_directory(example: &'static str) -> Rule<Utf8PathBuf> {
         json!({"type": "string", "pattern": "^(/[A-Za-z0-9._-]+)+/?$", "examples": [example]});
     Rule::scalar(schema, move |scalar| {
         let text = scalar.text;
-        let path: Utf8PathBuf = Utf8Path::new(text).components().collect();
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
-        let escapes = path.components().any(|it| it == Utf8Component::ParentDir);
-        if !path.is_absolute() || escapes || !text.bytes().all(is_plain) {
+        let path = normalized(text);
+        if !is_plain_directory(&path) {
             let hint = format!(
                 "write an absolute path of letters, digits, `.`, `_` and `-`, such as `{example}`"
             );

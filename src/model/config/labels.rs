@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::diagnostic::ValueError;
-use super::lists::{is_host_name, pairs_schema, read_pairs};
+use super::lists::{pairs_schema, read_pairs};
 use super::rule::Rule;
+use crate::name::is_host_name;
 
 /// regent and kubeadm recognize control-plane nodes by this label.
 pub(super) const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";

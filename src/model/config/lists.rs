@@ -10,9 +10,10 @@ use serde_json::json;
 use super::diagnostic::ValueError;
 use super::labels::check_syntax;
 use super::reader::is_null;
-use super::rule::{Rule, Scalar, ValueErrors};
+use super::rule::{Rule, ValueErrors, optional};
 use super::suggest::list;
 use crate::config::yaml::{Node, Value};
+use crate::name::is_host_name;
 
 /// A list of image archives.
 pub(super) fn archives() -> Rule<Vec<Utf8PathBuf>> {
@@ -83,22 +84,14 @@ pub(super) fn read_items<T>(
     example: &str,
     mut read: impl FnMut(&Node) -> Result<T, ValueError>,
 ) -> Result<Vec<T>, ValueErrors> {
-    let Value::Sequence(items) = &node.value else {
-        let error = ValueError::new("must be a list").hint(such_as(example));
-        return Err(vec![(error, node.span.clone())]);
-    };
     let (mut found, mut wrong) = (Vec::new(), Vec::new());
-    for item in items {
+    for item in items(node, example)? {
         match read(item) {
             Ok(value) => found.push(value),
             Err(error) => wrong.push((error, item.span.clone())),
         }
     }
-    if wrong.is_empty() {
-        Ok(found)
-    } else {
-        Err(wrong)
-    }
+    wrong.is_empty().then_some(found).ok_or(wrong)
 }
 
 /// Reads a string map.
@@ -106,23 +99,27 @@ pub(super) fn read_pairs(
     node: &Node,
     check: impl Fn(&str, &str) -> Result<(), ValueError>,
 ) -> Result<BTreeMap<String, String>, ValueErrors> {
+    read_map(node, |key, value| {
+        let value = text(value)?;
+        check(key, value)?;
+        Ok(value.to_owned())
+    })
+}
+
+/// Reads a map, and reports each invalid or repeated entry at its key.
+pub(super) fn read_map<T>(
+    node: &Node,
+    read: impl Fn(&str, &Node) -> Result<T, ValueError>,
+) -> Result<BTreeMap<String, T>, ValueErrors> {
     let (mut found, mut wrong) = (BTreeMap::new(), Vec::new());
     for (key, value) in entries(node)? {
-        let read = text(key).and_then(|key| Ok((key, text(value)?)));
-        match read.and_then(|(key, value)| check(key, value).map(|()| (key, value))) {
-            Ok((name, value)) => {
-                if found.insert(name.to_owned(), value.to_owned()).is_some() {
-                    wrong.push((twice(name), key.span.clone()));
-                }
-            }
-            Err(error) => wrong.push((error, key.span.clone())),
-        }
+        let added = text(key).and_then(|name| {
+            let earlier = found.insert(name.to_owned(), read(name, value)?);
+            earlier.map_or(Ok(()), |_| Err(twice(name)))
+        });
+        wrong.extend(added.err().map(|error| (error, key.span.clone())));
     }
-    if wrong.is_empty() {
-        Ok(found)
-    } else {
-        Err(wrong)
-    }
+    wrong.is_empty().then_some(found).ok_or(wrong)
 }
 
 /// Returns the values of these keys in a map that has no other key.
@@ -152,6 +149,15 @@ pub(super) fn required<'t>(field: Option<&'t str>, name: &str) -> Result<&'t str
 /// The error for a duplicate key.
 pub(super) fn twice(key: &str) -> ValueError {
     ValueError::new(format!("`{key}` is given twice")).hint("keep one of the two")
+}
+
+/// Returns the items of a list.
+pub(super) fn items<'t>(node: &'t Node, example: &str) -> Result<&'t [Node], ValueErrors> {
+    let Value::Sequence(items) = &node.value else {
+        let error = ValueError::new("must be a list").hint(such_as(example));
+        return Err(vec![(error, node.span.clone())]);
+    };
+    Ok(items)
 }
 
 /// Returns the entries of a map.
@@ -208,27 +214,13 @@ pub(super) fn san(text: &str) -> Result<String, ValueError> {
 
 /// A DNS domain.
 pub(super) fn domain() -> Rule<Option<String>> {
-    let schema = json!({ "type": "string", "examples": ["k8s.example.org"] });
-    Rule::scalar(schema, |Scalar { text, .. }| match is_host_name(text) {
-        true => Ok(Some(text.to_owned())),
+    optional("k8s.example.org", |text| match is_host_name(text) {
+        true => Ok(text.to_owned()),
         false => Err(
             ValueError::new(format!("`{text}` is not a valid DNS domain"))
                 .hint("such as `k8s.example.org`, in lower case and without a trailing dot"),
         ),
     })
-}
-
-pub(super) fn is_host_name(name: &str) -> bool {
-    let label = |label: &str| {
-        !label.is_empty()
-            && label.len() <= 63
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label
-                .bytes()
-                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-    };
-    name.len() <= 253 && name.split('.').all(label)
 }
 
 /// A taint of a Node. Displays as it is written, `key=value:Effect`.

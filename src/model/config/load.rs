@@ -73,11 +73,9 @@ pub fn load_with(
     let (read, marks) = read(text, machine, overrides);
     let diagnostics = Diagnostics::new(file_name, text, marks);
     match read {
-        Some((spec, positions)) if diagnostics.errors() == 0 => Ok(Loaded {
-            spec,
-            warnings: diagnostics,
-            positions,
-        }),
+        Some((spec, positions)) if diagnostics.errors() == 0 => {
+            Ok(Loaded::new(spec, diagnostics, positions))
+        }
         _ => Err(diagnostics),
     }
 }

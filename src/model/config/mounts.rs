@@ -1,12 +1,12 @@
 //! `mounts`: directories of the host that a lab's nodes see.
 
-use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
+use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::json;
 
 use super::diagnostic::{Mark, ValueError};
-use super::lists::{text, words};
+use super::lists::{items, text, words};
 use super::reader::Positions;
-use super::rule::{Rule, nested, switch};
+use super::rule::{Rule, is_resolved, normalized, switch};
 use super::section::{Key, section};
 use super::yaml::Value;
 use super::{ClusterSpec, Connect, Driver, DriverDecision};
@@ -72,11 +72,7 @@ section! {
 }
 
 /// The keys of a mount, as a section.
-pub(super) static MOUNT: Key = Key {
-    name: "",
-    doc: <MountSpec as super::section::Section>::ABOUT,
-    what: || nested::<MountSpec>().what,
-};
+pub(super) static MOUNT: Key = Key::of::<MountSpec>();
 
 impl MountSpec {
     /// Whether the control-plane node or worker of this name gets the directory.
@@ -104,20 +100,11 @@ pub(super) fn mounts() -> Rule<Vec<MountSpec>> {
     let schema =
         json!({"type": "array", "items": item, "maxItems": MAX_MOUNTS, "examples": [EXAMPLE]});
     Rule::items(schema, |reader, path, node| {
-        let wrong = |message: String, hint: String| {
-            vec![(ValueError::new(message).hint(hint), node.span.clone())]
-        };
-        let Value::Sequence(items) = &node.value else {
-            return Err(wrong(
-                "must be a list".to_owned(),
-                format!("such as `{EXAMPLE}`"),
-            ));
-        };
+        let items = items(node, EXAMPLE)?;
         if items.len() > MAX_MOUNTS {
-            return Err(wrong(
-                format!("has more than {MAX_MOUNTS} items"),
-                "mount a common parent directory".to_owned(),
-            ));
+            let error = ValueError::new(format!("has more than {MAX_MOUNTS} items"))
+                .hint("mount a common parent directory");
+            return Err(vec![(error, node.span.clone())]);
         }
         let mut mounts = Vec::new();
         for (index, item) in items.iter().enumerate() {
@@ -173,9 +160,9 @@ fn host_path(text: &str) -> Result<Utf8PathBuf, ValueError> {
 
 /// Reads the path on the node, without repeated and trailing slashes.
 fn node_path(text: &str) -> Result<Utf8PathBuf, ValueError> {
-    let path: Utf8PathBuf = Utf8Path::new(text).components().collect();
+    let path = normalized(text);
     let hint = "such as `/data` or `/mnt/src`";
-    if !path.is_absolute() || path.components().any(|it| it == Utf8Component::ParentDir) {
+    if !is_resolved(&path) {
         let message = format!("the node path `{text}` must be absolute, and without `..`");
         return Err(ValueError::new(message).hint(hint));
     }

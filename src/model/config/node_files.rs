@@ -10,8 +10,8 @@ use super::diagnostic::{Mark, ValueError};
 use super::kubeadm_choices::NodeGroup;
 use super::lists::twice;
 use super::reader::Positions;
-use super::rule::{Rule, nested, word};
-use super::section::{Key, Section, section};
+use super::rule::{Rule, word};
+use super::section::{Key, section};
 use super::volumes::absolute_path;
 use crate::file::text::{self, TextError};
 
@@ -61,11 +61,7 @@ section! {
 }
 
 /// The keys of a file, as a section.
-pub(super) static NODE_FILE: Key = Key {
-    name: "",
-    doc: NodeFileSpec::ABOUT,
-    what: || nested::<NodeFileSpec>().what,
-};
+pub(super) static NODE_FILE: Key = Key::of::<NodeFileSpec>();
 
 /// A list of files.
 pub(super) fn node_files() -> Rule<Vec<NodeFileSpec>> {

@@ -1,14 +1,12 @@
 //! Validates the address ranges: they must not be reserved or overlap, and must have room for every node.
 
-use std::net::Ipv4Addr;
-
 use ipnet::Ipv4Net;
 
 use super::ClusterSpec;
 use super::diagnostic::{Mark, ValueError};
 use super::layout::{FIRST_CONTROL_PLANE_HOST, FIRST_WORKER_HOST, FIRST_WORKER_SUBNET};
 use super::reader::Positions;
-use super::types::MAX_CONTROL_PLANE;
+use super::types::{MAX_CONTROL_PLANE, range};
 
 const CIDR: &str = "network.cidr";
 const PODS: &str = "network.podSubnet";
@@ -17,26 +15,11 @@ const WORKERS: &str = "workers.count";
 
 /// Ranges that a cluster's networks must not overlap (RFC 6890).
 const RESERVED: [(Ipv4Net, &str); 5] = [
-    (
-        Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8),
-        "\"this network\"",
-    ),
-    (
-        Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),
-        "loopback",
-    ),
-    (
-        Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
-        "link-local",
-    ),
-    (
-        Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
-        "multicast",
-    ),
-    (
-        Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4),
-        "reserved",
-    ),
+    (range([0, 0, 0, 0], 8), "\"this network\""),
+    (range([127, 0, 0, 0], 8), "loopback"),
+    (range([169, 254, 0, 0], 16), "link-local"),
+    (range([224, 0, 0, 0], 4), "multicast"),
+    (range([240, 0, 0, 0], 4), "reserved"),
 ];
 
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {

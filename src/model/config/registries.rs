@@ -12,8 +12,8 @@ use super::choice::RegistryTls;
 use super::diagnostic::ValueError;
 use super::lists::{entries, text, twice, words};
 use super::remote::parse_place;
-use super::rule::{Rule, Spelling as _, nested, serde_as_text};
-use super::section::{Key, Section as _, section};
+use super::rule::{Rule, optional_word, serde_as_text};
+use super::section::{Key, section};
 
 /// The settings of each registry, by `HOST[:PORT]`.
 pub type Registries = BTreeMap<String, RegistrySpec>;
@@ -29,7 +29,7 @@ section! {
         ca "ca": Option<Utf8PathBuf> = None, file("ca.pem"), omit "Option::is_none";
         /// `verify` checks the registry's certificate, `skip-verify` accepts any, and `none` uses plain HTTP. The default
         /// is `verify`, or `none` for a loopback host without `ca`.
-        tls "tls": Option<RegistryTls> = None, tls(), omit "Option::is_none";
+        tls "tls": Option<RegistryTls> = None, optional_word(), omit "Option::is_none";
         /// The user name. It needs `passwordEnv` or `passwordFile`.
         username "username": Option<String> = None, username(), omit "Option::is_none";
         /// The environment variable that holds the password or access token.
@@ -42,11 +42,7 @@ section! {
 }
 
 /// The keys of a registry, as a section.
-pub(super) static REGISTRY: Key = Key {
-    name: "",
-    doc: RegistrySpec::ABOUT,
-    what: || nested::<RegistrySpec>().what,
-};
+pub(super) static REGISTRY: Key = Key::of::<RegistrySpec>();
 
 impl RegistrySpec {
     /// Returns the paths of the files that the entry names.
@@ -241,10 +237,6 @@ pub(super) fn registries() -> Rule<Registries> {
 /// A list of binary caches.
 pub(super) fn caches() -> Rule<Vec<BinaryCache>> {
     words(str::parse, "[registry.example.com/regent-cache]")
-}
-
-fn tls() -> Rule<Option<RegistryTls>> {
-    Rule::scalar(RegistryTls::schema(), |tls| tls.text.parse().map(Some))
 }
 
 /// An optional string that `valid` accepts. `error` does not repeat the value, which may be a misplaced password.

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use camino::Utf8Path;
 
+use super::choice::choose;
 use super::diagnostic::ValueError;
-use super::suggest::{closest, list};
 
 /// `qemu+ssh://[USER@]HOST[:PORT]/system[?QUERY]`: the libvirt of another host, reached by SSH.
 #[derive(Clone, PartialEq, Eq)]
@@ -202,21 +202,13 @@ fn parse_query(query: &str) -> Result<Vec<(Key, String)>, ValueError> {
 }
 
 fn parse_key(name: &str) -> Result<Key, ValueError> {
-    if let Some((_, key)) = KEYS.iter().find(|(known, _)| *known == name) {
-        return Ok(*key);
-    }
     if name == "no_verify" {
         return Err(ValueError::new(
             "`no_verify` is not supported: regent always checks the host key",
         )
         .hint("log in once with `ssh`, and check and accept the host key"));
     }
-    let names = KEYS.iter().map(|(name, _)| *name);
-    let hint = match closest(name, names.clone()) {
-        Some(name) => format!("did you mean `{name}`?"),
-        None => format!("write {}", list(names, "or")),
-    };
-    Err(ValueError::new(format!("`{name}` is not a supported parameter")).hint(hint))
+    choose(name, "a supported parameter", &KEYS)
 }
 
 /// Whether `text` is a plain word that cannot be mistaken for an option. `first` checks its first byte.

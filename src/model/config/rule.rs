@@ -9,6 +9,7 @@ use serde::{Deserialize as _, Deserializer, de};
 use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
+use super::lists;
 use super::quantity::{quantity_pattern, split_quantity};
 use super::reader::{Entries, Reader};
 use super::section::{Key, Section};
@@ -115,10 +116,7 @@ impl<S: Section + 'static> Rule<Vec<S>> {
         let schema = json!({"type": "array", "items": item.schema(None), "examples": [example]});
         Self::items(schema, move |reader, path, node| {
             let at_list = |error| vec![(error, node.span.clone())];
-            let yaml::Value::Sequence(items) = &node.value else {
-                let error = ValueError::new("must be a list");
-                return Err(at_list(error.hint(format!("such as `{example}`"))));
-            };
+            let items = lists::items(node, example)?;
             let errors = reader.marks.len();
             let items = items.iter().enumerate();
             let read = |(index, item)| reader.item(&format!("{path}[{index}]"), item, defaults());
@@ -193,6 +191,15 @@ pub(super) fn word<T: Spelling>() -> Rule<T> {
 /// Like [`word`], for a key without a default.
 pub(super) fn optional_word<T: Spelling + 'static>() -> Rule<Option<T>> {
     Rule::scalar(T::schema(), |scalar| scalar.text.parse().map(Some))
+}
+
+/// A string that `parse` reads, for a key without a default.
+pub(super) fn optional<T: 'static>(
+    example: &str,
+    parse: fn(&str) -> Result<T, ValueError>,
+) -> Rule<Option<T>> {
+    let schema = json!({"type": "string", "examples": [example]});
+    Rule::scalar(schema, move |scalar| parse(scalar.text).map(Some))
 }
 
 /// An amount of memory of at least `least`.
@@ -361,6 +368,22 @@ pub(super) fn parse_range(text: &str) -> Result<Ipv4Net, ValueError> {
         return Err(error.hint(format!("the range is `{}`", range.trunc())));
     }
     Ok(range)
+}
+
+/// Returns a path without `.`, and without repeated and trailing slashes.
+pub(super) fn normalized(text: &str) -> Utf8PathBuf {
+    Utf8Path::new(text).components().collect()
+}
+
+/// Whether a path is absolute, and has no `..`.
+pub(super) fn is_resolved(path: &Utf8Path) -> bool {
+    path.is_absolute() && path.components().all(|it| it != Utf8Component::ParentDir)
+}
+
+/// Whether a path is resolved, and needs no quotes in a shell or a systemd unit.
+pub(super) fn is_plain_directory(path: &Utf8Path) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
+    is_resolved(path) && path.as_str().bytes().all(is_plain)
 }
 
 /// A directory next to `cluster.yaml`. `of` names its contents in messages.

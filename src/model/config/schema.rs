@@ -56,29 +56,18 @@ pub fn reference_markdown() -> String {
         let names = path.split('.').filter(|name| !name.is_empty());
         let node = names.fold(&schema, |node, name| &node["properties"][name]);
         table(&mut page, &title, section, node);
-        if path.is_empty() {
-            table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
-            table(&mut page, "A check", &CHECK, &CHECK.schema(None));
-            table(
-                &mut page,
-                "A check's `ledger`",
-                &LEDGER,
-                &LEDGER.schema(None),
-            );
-        }
-        if path == "kubeadm.extraVolumes" {
-            table(&mut page, "A volume", &VOLUME, &VOLUME.schema(None));
-            table(&mut page, "A file", &NODE_FILE, &NODE_FILE.schema(None));
-        }
-        if path == "ssh" {
-            table(
-                &mut page,
-                "A machine",
-                &MACHINE,
-                &schema["$defs"]["machine"],
-            );
-            let registry = &schema["$defs"]["registry"];
-            table(&mut page, "A registry", &REGISTRY, registry);
+        let items: &[(&str, &Key)] = match path.as_str() {
+            "" => &[
+                ("A mount", &MOUNT),
+                ("A check", &CHECK),
+                ("A check's `ledger`", &LEDGER),
+            ],
+            "kubeadm.extraVolumes" => &[("A volume", &VOLUME), ("A file", &NODE_FILE)],
+            "ssh" => &[("A machine", &MACHINE), ("A registry", &REGISTRY)],
+            _ => &[],
+        };
+        for (title, item) in items {
+            table(&mut page, title, item, &item.schema(None));
         }
     }
     let stock = Budgets::of(Tuning::KubeadmDocs).limits();

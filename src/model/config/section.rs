@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::reader::{Entries, Reader};
-use super::rule::Description;
+use super::rule::{Description, nested};
 
 /// Declares a section: its public struct, its reader and its [`Key`]s.
 ///
@@ -120,6 +120,15 @@ pub(super) struct Key {
 }
 
 impl Key {
+    /// Describes a section that has no key of its own: the top level, or an item of a list.
+    pub(super) const fn of<S: Section>() -> Self {
+        Self {
+            name: "",
+            doc: S::ABOUT,
+            what: || nested::<S>().what,
+        }
+    }
+
     /// Returns the nested keys, or none if this key is not a section.
     pub(super) fn keys(&self) -> &'static [Self] {
         (self.what)().keys

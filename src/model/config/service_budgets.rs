@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
 use super::diagnostic::ValueError;
-use super::lists::{is_host_name, read_pairs};
+use super::lists::{read_map, text};
 use super::rule::{Rule, Spelling as _};
 use super::units::Limit;
+use crate::name::{is_host_name, is_label};
 
 type Limits = BTreeMap<String, Limit>;
 
@@ -70,20 +71,16 @@ pub(super) fn service_budgets() -> Rule<ServiceBudgets> {
         "examples": ["{default/shop: 2s}"],
     });
     Rule::new(schema, |node| {
-        let pairs = read_pairs(node, |name, limit| {
+        let limits: Limits = read_map(node, |name, limit| {
+            let limit = text(limit)?;
             check_name(name)?;
-            limit.parse::<Limit>().map(drop)
+            limit.parse()
         })?;
-        let parsed = pairs.into_iter();
-        let limits: Limits = parsed
-            .filter_map(|(name, limit)| Some((name, limit.parse().ok()?)))
-            .collect();
         Ok(limits.into())
     })
 }
 
 fn check_name(name: &str) -> Result<(), ValueError> {
-    let is_label = |part: &str| is_host_name(part) && !part.contains('.');
     let meant = match name.split_once('/') {
         Some((namespace, name)) if is_label(namespace) && is_label(name) => return Ok(()),
         None if is_host_name(name) => {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::diagnostic::ValueError;
 use super::remote::{self, parse_place};
-use super::rule::{Rule, serde_as_text};
+use super::rule::{Rule, optional, serde_as_text};
 use super::section::section;
 
 section! {
@@ -153,15 +153,6 @@ fn parse_user(text: &str) -> Result<String, ValueError> {
     let parts = text.splitn(if text.contains(':') { 1 } else { 2 }, '@');
     let parts: Result<Vec<_>, _> = parts.map(remote::parse_user).collect();
     Ok(parts?.join("@"))
-}
-
-/// An optional scalar.
-fn optional<T: 'static>(
-    example: &str,
-    parse: fn(&str) -> Result<T, ValueError>,
-) -> Rule<Option<T>> {
-    let schema = json!({"type": "string", "examples": [example]});
-    Rule::scalar(schema, move |scalar| parse(scalar.text).map(Some))
 }
 
 pub(super) fn host() -> Rule<Option<String>> {

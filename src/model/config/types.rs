@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 
 use super::access::{KubeconfigSpec, PortMapping, ports};
 use super::addons::AddonsSpec;
-use super::backup::{Period, Recipient, on_nodes, recipient};
+use super::backup::{Period, Recipient, on_nodes};
 use super::budgets::Budgets;
 use super::checks::{CheckSpec, checks};
 use super::choice::{
@@ -17,9 +17,7 @@ use super::choice::{
     UpgradeStrategy,
 };
 use super::dual_stack::{self, Ipv6Range, ipv6_half};
-use super::existing_machines::{
-    EndpointName, MachineSpec, address, adopted, counted, endpoint_name, machines,
-};
+use super::existing_machines::{EndpointName, MachineSpec, address, adopted, counted, machines};
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::kubeadm::KubeadmSpec;
 use super::labels::{node_labels, object_labels};
@@ -29,10 +27,10 @@ use super::node_labels::{NodeLabels, labels_by_node};
 use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
-    at_least, cluster_name, cpus, directory, ipv4_range, nested, optional_word, switch, timeout,
-    whole, word,
+    at_least, cluster_name, cpus, directory, ipv4_range, nested, optional, optional_word, switch,
+    timeout, whole, word,
 };
-use super::section::{Key, Section, section};
+use super::section::{Key, section};
 use super::source::DownloadsSpec;
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
@@ -279,7 +277,7 @@ section! {
         /// kubeadm's `controlPlaneEndpoint`, as `HOST[:PORT]`, if it is not the address with the API port. The default
         /// port is 6443. It names the `external` load balancer or, with `endpoint: none`, the node. Every server must be
         /// able to resolve it.
-        name "name": Option<EndpointName> = None, endpoint_name(), omit "Option::is_none";
+        name "name": Option<EndpointName> = None, optional("api.example.org:6443", str::parse), omit "Option::is_none";
         /// Existing servers, in the format of `controlPlane.machines`. The first becomes `lb1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
         /// The number of load balancer nodes. With `machines`, it is the number of its entries. A single load balancer
@@ -353,8 +351,8 @@ impl ClusterSpec {
     }
 }
 
-fn range(address: [u8; 4], prefix: u8) -> Ipv4Net {
-    Ipv4Net::new_assert(address.into(), prefix)
+pub(super) const fn range(address: [u8; 4], prefix: u8) -> Ipv4Net {
+    Ipv4Net::new_assert(Ipv4Addr::from_bits(u32::from_be_bytes(address)), prefix)
 }
 
 section! {
@@ -393,7 +391,7 @@ section! {
     BackupSpec::defaults() {
         /// The age public key that backups are encrypted to, as printed by `age-keygen` (Debian package `age`). Setting
         /// it enables backups.
-        recipient "recipient": Option<Recipient> = None, recipient(), omit "Option::is_none";
+        recipient "recipient": Option<Recipient> = None, optional_word(), omit "Option::is_none";
         /// The interval between backups. The first control-plane node whose etcd responds takes the backup, without
         /// needing regent.
         every "every": Period = Period::hours(6), word();
@@ -428,11 +426,7 @@ impl VerifySpec {
 }
 
 /// The top level of the file, as a section with an empty name.
-pub(super) static ROOT: Key = Key {
-    name: "",
-    doc: ClusterSpec::ABOUT,
-    what: || nested::<ClusterSpec>().what,
-};
+pub(super) static ROOT: Key = Key::of::<ClusterSpec>();
 
 /// Returns the top level and every section, each with its path.
 pub(super) fn sections() -> Vec<(String, &'static Key)> {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::diagnostic::ValueError;
 use super::kubeadm_choices::HostPathType;
 use super::lists::twice;
-use super::rule::{Rule, nested, switch, word};
-use super::section::{Key, Section, section};
+use super::rule::{Rule, is_resolved, normalized, switch, word};
+use super::section::{Key, section};
 
 /// The longest volume name. Kubernetes allows 63 characters, and regent adds 16.
 const MAX_NAME: usize = 47;
@@ -77,11 +77,7 @@ section! {
 }
 
 /// The keys of a volume, as a section.
-pub(super) static VOLUME: Key = Key {
-    name: "",
-    doc: VolumeSpec::ABOUT,
-    what: || nested::<VolumeSpec>().what,
-};
+pub(super) static VOLUME: Key = Key::of::<VolumeSpec>();
 
 fn volumes() -> Rule<Vec<VolumeSpec>> {
     const EXAMPLE: &str =
@@ -125,10 +121,8 @@ pub(super) fn absolute_path(example: &'static str) -> Rule<Utf8PathBuf> {
     let schema = json!({"type": "string", "pattern": "^/", "examples": [example]});
     Rule::scalar(schema, move |scalar| {
         let text = scalar.text;
-        let path: Utf8PathBuf = Utf8Path::new(text).components().collect();
-        let is_plain = !text.contains(char::is_control)
-            && path.components().all(|it| it != Utf8Component::ParentDir);
-        match path.is_absolute() && path.parent().is_some() && is_plain {
+        let path = normalized(text);
+        match is_resolved(&path) && path != "/" && !text.contains(char::is_control) {
             true => Ok(path),
             false => Err(ValueError::new(format!(
                 "`{}` must be an absolute path below `/`, without `..`",

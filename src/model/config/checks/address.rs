@@ -11,8 +11,8 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::config::diagnostic::ValueError;
-use crate::config::lists::is_host_name;
 use crate::config::rule::{Spelling, serde_as_text};
+use crate::name::is_host_name;
 
 /// A host name or IP address, and a TCP port.
 #[derive(Debug, Clone, PartialEq, Eq)]

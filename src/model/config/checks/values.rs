@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{HostPort, MAX_CHECK_NAME};
 use crate::config::diagnostic::ValueError;
-use crate::config::lists::{pairs_schema, read_items, read_pairs, scalar_schema, text};
+use crate::config::lists::{pairs_schema, read_items, read_map, read_pairs, scalar_schema, text};
 use crate::config::rule::Rule;
 use crate::config::yaml::{Node, Value};
 use crate::text::printable;
@@ -104,7 +104,8 @@ pub(super) fn forwards() -> Rule<BTreeMap<String, HostPort>> {
     let mut schema = pairs_schema();
     schema["examples"] = json!([EXAMPLE]);
     Rule::new(schema, |node| {
-        let pairs = read_pairs(node, |name, to| {
+        let pairs = read_map(node, |name, to| {
+            let to = text(to)?;
             let is_variable = name.starts_with(|c: char| c.is_ascii_alphabetic())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             if !is_variable || ["PATH", "KUBECONFIG"].contains(&name) || name.starts_with("REGENT")
@@ -112,15 +113,12 @@ pub(super) fn forwards() -> Rule<BTreeMap<String, HostPort>> {
                 let error = ValueError::new(format!("`{name}` cannot be a variable's name"));
                 return Err(error.hint(format!("write a map such as `{EXAMPLE}`")));
             }
-            HostPort::from_str(to).map(drop)
+            HostPort::from_str(to)
         })?;
         if pairs.len() > MAX_FORWARDS {
             let error = ValueError::new(format!("has more than {MAX_FORWARDS} entries"));
             return Err(vec![(error.hint("split the check"), node.span.clone())]);
         }
-        let parsed = pairs.into_iter();
-        Ok(parsed
-            .filter_map(|(name, to)| Some((name, to.parse::<HostPort>().ok()?)))
-            .collect())
+        Ok(pairs)
     })
 }

@@ -11,10 +11,10 @@ use serde_json::json;
 
 use crate::config::diagnostic::ValueError;
 use crate::config::labels::node_labels;
-use crate::config::lists::{entries, text, twice};
+use crate::config::lists::{entries, items, text, twice};
 use crate::config::reader::Reader;
-use crate::config::rule::{Rule, nested};
-use crate::config::section::{Key, Section, section};
+use crate::config::rule::{Rule, optional_word};
+use crate::config::section::{Key, section};
 use crate::config::ssh::{self, Destination, Jump, SshSpec};
 use crate::config::yaml::{Node, Value};
 use crate::config::{Architecture, Install, install};
@@ -31,7 +31,7 @@ section! {
         /// node is in the cluster.
         name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none";
         /// Overrides the top-level `install`. Setting `host` here converts one container node.
-        install "install": Option<Install> = None, install::of_machine(), omit "Option::is_none";
+        install "install": Option<Install> = None, optional_word(), omit "Option::is_none";
         /// The server's CPU architecture. `regent init --ssh` and `regent adopt` write it. arm64 is untried on real
         /// servers, and needs `install: host`.
         architecture "architecture": Architecture = Architecture::Amd64, install::architecture(), omit "Architecture::is_amd64";
@@ -52,11 +52,7 @@ section! {
 }
 
 /// The keys of a machine, as a section.
-pub(in crate::config) static MACHINE: Key = Key {
-    name: "",
-    doc: MachineSpec::ABOUT,
-    what: || nested::<MachineSpec>().what,
-};
+pub(in crate::config) static MACHINE: Key = Key::of::<MachineSpec>();
 
 impl MachineSpec {
     /// Returns the server's address and SSH destination, with defaults from the `ssh` section.
@@ -192,11 +188,7 @@ pub(in crate::config) fn machines() -> Rule<Vec<MachineSpec>> {
     const EXAMPLE: &str = "[root@192.0.2.11, root@192.0.2.12]";
     let schema = json!({"type": "array", "items": schema(), "examples": [EXAMPLE]});
     Rule::items(schema, |reader, path, node| {
-        let Value::Sequence(items) = &node.value else {
-            let error = ValueError::new("must be a list").hint(format!("such as `{EXAMPLE}`"));
-            return Err(vec![(error, node.span.clone())]);
-        };
-        let items = items.iter();
+        let items = items(node, EXAMPLE)?.iter();
         Ok(items.filter_map(|item| read(reader, path, item)).collect())
     })
 }
