@@ -22,6 +22,15 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Parses exactly `N` bytes that [`hex`] wrote.
+pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    if text.len() != 2 * N || !text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
+        return None;
+    }
+    let bytes = (0..N).map(|at| u8::from_str_radix(&text[2 * at..][..2], 16).ok());
+    bytes.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
 impl Sha256 {
     /// Returns the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
@@ -67,25 +76,8 @@ impl fmt::Debug for Sha256 {
 impl FromStr for Sha256 {
     type Err = Sha256Error;
     fn from_str(text: &str) -> Result<Self, Sha256Error> {
-        let digit = |byte: u8| match byte {
-            b'0'..=b'9' => Some(byte - b'0'),
-            b'a'..=b'f' => Some(byte - b'a' + 10),
-            _ => None,
-        };
-        let wrong = || Sha256Error(text.to_owned());
-        let digits: Vec<u8> = text
-            .bytes()
-            .map(digit)
-            .collect::<Option<_>>()
-            .ok_or_else(wrong)?;
-        let bytes: Vec<u8> = digits
-            .chunks(2)
-            .map(|pair| pair.iter().fold(0, |value, digit| value << 4 | digit))
-            .collect();
-        if digits.len() != 64 {
-            return Err(wrong());
-        }
-        bytes.try_into().map(Self).map_err(|_| wrong())
+        let digest = from_hex(text).map(Self);
+        digest.ok_or_else(|| Sha256Error(text.to_owned()))
     }
 }
 

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::sha256::from_hex;
+
 /// A MAC address; displays as `52:54:00:12:34:56`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MacAddress(pub [u8; 6]);
@@ -34,18 +36,7 @@ impl fmt::Display for Uuid {
 
 /// Parses `N` bytes from pairs of hexadecimal digits, ignoring `separator`.
 fn bytes<const N: usize>(text: &str, separator: char) -> Option<[u8; N]> {
-    let digits: Vec<char> = text.chars().filter(|c| *c != separator).collect();
-    let mut bytes = [0; N];
-    if digits.len() != 2 * N {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
-        let value = pair
-            .iter()
-            .try_fold(0, |value, digit| Some(value * 16 + digit.to_digit(16)?))?;
-        *byte = u8::try_from(value).ok()?;
-    }
-    Some(bytes)
+    from_hex(&text.replace(separator, "").to_ascii_lowercase())
 }
 
 impl Serialize for MacAddress {

@@ -30,11 +30,7 @@ pub(super) fn node_files(
     if node.adopted {
         return Vec::new();
     }
-    let file = |path: &str, content: String| PlannedFile {
-        path: path.into(),
-        mode: 0o644,
-        content,
-    };
+    let file = PlannedFile::new;
     let has_image = node.kind().has_regent_image();
     let mut files = Vec::new();
     if has_image {
@@ -68,13 +64,8 @@ pub(super) fn node_files(
         let [script, service, timer] = render::backup::FILES;
         let own = plan.control_plane().filter(|node| !node.adopted);
         let own: Vec<_> = own.map(|node| node.address).collect();
-        files.push(PlannedFile {
-            mode: 0o755,
-            ..file(
-                script,
-                render::backup::script_for(&plan.layout, &plan.cluster, &own, backup),
-            )
-        });
+        let text = render::backup::script_for(&plan.layout, &plan.cluster, &own, backup);
+        files.push(file(script, text).with_mode(0o755));
         files.push(file(service, render::backup::service()));
         files.push(file(timer, render::backup::timer(backup)));
     }
@@ -95,11 +86,9 @@ pub(super) fn node_files(
         files.push(file(environment, render::kubelet::environment()));
     }
     if node.role != NodeRole::LoadBalancer {
-        let patches = plan.patches.iter().map(|(name, text)| PlannedFile {
-            mode: 0o600,
-            ..file(&format!("{PATCHES}/{name}"), text.clone())
-        });
-        files.extend(patches);
+        for (name, text) in &plan.patches {
+            files.push(file(&format!("{PATCHES}/{name}"), text.clone()).with_mode(0o600));
+        }
     }
     match node.machine {
         // A server has its own address and DNS configuration.

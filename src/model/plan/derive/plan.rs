@@ -19,23 +19,23 @@ use crate::plan::{
     mounts,
 };
 
-/// A role's first offsets in the node network and the pod range.
-struct RoleLayout {
-    address: u32,
-    pods: Option<u32>,
+/// A role's first offset in the node network.
+fn first_host(role: NodeRole) -> u32 {
+    match role {
+        NodeRole::LoadBalancer => layout::FIRST_LOAD_BALANCER_HOST,
+        NodeRole::Etcd => layout::FIRST_ETCD_HOST,
+        NodeRole::ControlPlane => layout::FIRST_CONTROL_PLANE_HOST,
+        NodeRole::Worker => layout::FIRST_WORKER_HOST,
+    }
 }
 
-fn role_layout(role: NodeRole) -> RoleLayout {
-    let (address, pods) = match role {
-        NodeRole::LoadBalancer => (layout::FIRST_LOAD_BALANCER_HOST, None),
-        NodeRole::Etcd => (layout::FIRST_ETCD_HOST, None),
-        NodeRole::ControlPlane => (
-            layout::FIRST_CONTROL_PLANE_HOST,
-            Some(layout::FIRST_CONTROL_PLANE_SUBNET),
-        ),
-        NodeRole::Worker => (layout::FIRST_WORKER_HOST, Some(layout::FIRST_WORKER_SUBNET)),
+/// Returns the pod subnet of the control-plane node or worker with this number.
+pub(super) fn subnet(range: Ipv4Net, role: NodeRole, number: u8) -> Ipv4Net {
+    let first = match role {
+        NodeRole::Worker => layout::FIRST_WORKER_SUBNET,
+        _ => layout::FIRST_CONTROL_PLANE_SUBNET,
     };
-    RoleLayout { address, pods }
+    pods(range, first + u32::from(number) - 1)
 }
 
 /// The files that `cluster.yaml` references. Manifests and patches are pairs of name and text, sorted by name.
@@ -60,7 +60,7 @@ pub struct ReferencedFiles {
 /// A node's values depend only on the cluster name, its role and its number. Adding a node therefore changes only two
 /// files on other nodes: `/etc/hosts`, and the pod routes in `10-lab.network`. A new control-plane node also appears in
 /// the load balancers' `haproxy.cfg`.
-pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan {
+pub fn plan(spec: &ClusterSpec, driver: Driver, files: ReferencedFiles) -> Plan {
     let mut macs = MacAddresses::default();
     let network = network(spec, &mut macs);
     let load_balancer = &spec.load_balancer;
@@ -112,18 +112,18 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         nodes,
         existing_etcd: (!etcd.endpoints.is_empty()).then(|| ExistingEtcd {
             endpoints: etcd.endpoints.clone(),
-            client: beside.etcd_client,
+            client: files.etcd_client,
         }),
         extra_sans: spec.network.extra_sans.clone(),
         layout: crate::plan::Layout::of(&spec.kubeadm),
         extra_args: spec.kubeadm.extra_args.clone(),
-        patches: custom::with_kubelet_patch(&spec.kubeadm, beside.patches),
-        custom: CustomSettings::derive(&spec.kubeadm, &beside.node_files),
-        images: beside.images,
+        patches: custom::with_kubelet_patch(&spec.kubeadm, files.patches),
+        custom: CustomSettings::derive(&spec.kubeadm, &files.node_files),
+        images: files.images,
         addons: Default::default(),
-        image_cache: ImageCachePlan::derive(spec, beside.image_pins),
+        image_cache: ImageCachePlan::derive(spec, files.image_pins),
         backup: backup(spec),
-        manifests: beside.manifests,
+        manifests: files.manifests,
         workers_at_once: spec.workers.max_unavailable,
         drain_timeout: spec.drain_timeout,
         packages: spec.packages,
@@ -257,10 +257,9 @@ fn members(spec: &ClusterSpec, role: NodeRole, count: u8) -> impl Iterator<Item 
 
 /// A node that regent names.
 fn member(spec: &ClusterSpec, role: NodeRole, number: u8) -> Member {
-    let address = role_layout(role).address;
     let index = number - 1;
     let machine = machines(spec, role).get(usize::from(index));
-    let own = || host(spec.network.cidr, address + u32::from(index));
+    let own = || host(spec.network.cidr, first_host(role) + u32::from(index));
     let named = machine.and_then(|machine| machine.name.clone());
     Member {
         name: named.unwrap_or_else(|| role.node_name(number)),
@@ -288,9 +287,8 @@ fn node(
         Some(machine) if !adopted && role != NodeRole::LoadBalancer => spec.install_of(machine),
         _ => Install::Container,
     };
-    let own_pods = role_layout(role)
-        .pods
-        .filter(|_| !adopted && spec.network.cni.is_bridge());
+    let runs_pods = matches!(role, NodeRole::ControlPlane | NodeRole::Worker);
+    let has_subnet = runs_pods && !adopted && spec.network.cni.is_bridge();
     let (domain, uuid, mac) = identity::node(&spec.name, &name, macs);
     NodePlan {
         domain,
@@ -315,8 +313,7 @@ fn node(
             .as_ref()
             .map(|it| it.architecture)
             .unwrap_or_default(),
-        pod_subnet: own_pods
-            .map(|first| pods(spec.network.pod_subnet, first + u32::from(number - 1))),
+        pod_subnet: has_subnet.then(|| subnet(spec.network.pod_subnet, role, number)),
         memory,
         cpus,
         labels: machine.map(|machine| machine.labels).unwrap_or_default(),

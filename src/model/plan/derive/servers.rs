@@ -6,11 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
-
 use super::identity::{self, MacAddresses};
-use super::plan::{complete, pods};
-use crate::config::{Install, layout};
+use super::plan::{complete, subnet};
+use crate::config::Install;
 use crate::name::NodeName;
 use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
@@ -265,15 +263,6 @@ fn candidates(plan: &Plan, node: &NodePlan) -> Vec<u8> {
         node.pod_subnet.is_none() || range.contains(&subnet(range, node.role, *number))
     };
     (1..=last).filter(fits).collect()
-}
-
-/// Returns the pod subnet of the node with this role and number.
-fn subnet(range: Ipv4Net, role: NodeRole, number: u8) -> Ipv4Net {
-    let first = match role {
-        NodeRole::Worker => layout::FIRST_WORKER_SUBNET,
-        _ => layout::FIRST_CONTROL_PLANE_SUBNET,
-    };
-    pods(range, first + u32::from(number) - 1)
 }
 
 /// Refuses a new node whose name is another node's name or short name. That node may be about to leave.

@@ -74,29 +74,17 @@ impl Balancer {
 /// Returns the files of a node that runs a load balancer. The node image has the units and the script already.
 pub(crate) fn files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     let balancer = Balancer::of(node);
-    let file = |path: &str, mode, content| PlannedFile {
-        path: path.into(),
-        mode,
-        content,
-    };
-    let unit = |name: &str, text| file(&format!("/etc/systemd/system/{name}.service"), 0o644, text);
+    let file = PlannedFile::new;
+    let unit = |name: &str, text| file(&format!("/etc/systemd/system/{name}.service"), text);
     let mut files = vec![
-        file(
-            balancer.haproxy_config,
-            0o644,
-            haproxy::config_for(plan, balancer),
-        ),
-        file(
-            balancer.keepalived_config,
-            0o644,
-            keepalived::config(plan, node),
-        ),
+        file(balancer.haproxy_config, haproxy::config_for(plan, balancer)),
+        file(balancer.keepalived_config, keepalived::config(plan, node)),
     ];
     if !node.kind().has_regent_image() {
         files.extend([
             unit(balancer.haproxy, haproxy_unit(balancer)),
             unit(balancer.keepalived, keepalived_unit(balancer)),
-            file(balancer.answers, 0o755, answers(balancer)),
+            file(balancer.answers, answers(balancer)).with_mode(0o755),
         ]);
     }
     files

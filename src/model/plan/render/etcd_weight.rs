@@ -32,9 +32,8 @@ Restart=on-failure
 WantedBy=multi-user.target
 "
     );
-    [(unit_path, unit), (script_path, SCRIPT.to_owned())].map(|(path, content)| PlannedFile {
-        path: path.into(),
-        mode: 0o644,
-        content,
-    })
+    [
+        PlannedFile::new(unit_path, unit),
+        PlannedFile::new(script_path, SCRIPT.to_owned()),
+    ]
 }

@@ -39,14 +39,10 @@ WantedBy=multi-user.target
 ",
         arguments.join(" ")
     );
-    let file = |(path, content): (&str, String)| PlannedFile {
-        path: path.into(),
-        mode: 0o644,
-        content,
-    };
-    [(SCRIPT_PATH, SCRIPT.to_owned()), (UNIT_PATH, unit)]
-        .map(file)
-        .into()
+    vec![
+        PlannedFile::new(SCRIPT_PATH, SCRIPT.to_owned()),
+        PlannedFile::new(UNIT_PATH, unit),
+    ]
 }
 
 #[cfg(test)]

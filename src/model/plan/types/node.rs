@@ -140,3 +140,18 @@ pub struct PlannedFile {
     /// Content.
     pub content: String,
 }
+
+impl PlannedFile {
+    /// A file with mode 0644.
+    pub(crate) fn new(path: &str, content: String) -> Self {
+        Self {
+            path: path.into(),
+            mode: 0o644,
+            content,
+        }
+    }
+
+    pub(crate) fn with_mode(self, mode: u32) -> Self {
+        Self { mode, ..self }
+    }
+}

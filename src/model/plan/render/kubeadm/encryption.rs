@@ -89,6 +89,11 @@ struct Provider {
     keys: Vec<SecretsKey>,
 }
 
+fn provider(name: impl ToString, keys: &[SecretsKey]) -> BTreeMap<String, Provider> {
+    let keys = keys.to_vec();
+    BTreeMap::from([(name.to_string(), Provider { keys })])
+}
+
 /// Writes the configuration of an API server that encrypts Secrets with the first of these keys, and reads them with any.
 ///
 /// # Errors
@@ -96,20 +101,15 @@ struct Provider {
 pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, yaml::Error> {
     let providers = keys.chunk_by(|one, next| !one.is_plain() && !next.is_plain());
     let providers = providers.map(|keys| match keys {
-        [key] if key.is_plain() => (PLAIN.to_owned(), Provider { keys: Vec::new() }),
-        keys => (
-            cipher.to_string(),
-            Provider {
-                keys: keys.to_vec(),
-            },
-        ),
+        [key] if key.is_plain() => provider(PLAIN, &[]),
+        keys => provider(cipher, keys),
     });
     yaml::to_string(&EncryptionConfiguration {
         api_version: "apiserver.config.k8s.io/v1".to_owned(),
         kind: "EncryptionConfiguration".to_owned(),
         resources: vec![Resource {
             resources: vec![SECRETS.to_owned()],
-            providers: providers.map(|one| BTreeMap::from([one])).collect(),
+            providers: providers.collect(),
         }],
     })
 }
@@ -130,17 +130,12 @@ pub fn encryption_anew(
     let of = |name: &str| {
         let entries = read.resources.iter();
         let naming = entries.filter(|entry| entry.resources.iter().any(|one| one == name));
-        Some(
-            naming
-                .flat_map(|entry| entry.providers.clone())
-                .collect::<Vec<_>>(),
-        )
-        .filter(|all| !all.is_empty())
+        let all: Vec<_> = naming.flat_map(|entry| entry.providers.clone()).collect();
+        (!all.is_empty()).then_some(all)
     };
-    let provider = |name: String, keys| BTreeMap::from([(name, Provider { keys })]);
     let old = [SECRETS, "*.", "*.*"].into_iter().find_map(of);
-    let mut providers = old.unwrap_or_else(|| vec![provider(PLAIN.to_owned(), Vec::new())]);
-    providers.insert(0, provider(cipher.to_string(), vec![key.clone()]));
+    let mut providers = old.unwrap_or_else(|| vec![provider(PLAIN, &[])]);
+    providers.insert(0, provider(cipher, std::slice::from_ref(key)));
     for entry in &mut read.resources {
         entry.resources.retain(|name| name != SECRETS);
     }
