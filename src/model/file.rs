@@ -220,11 +220,11 @@ mod tests {
 
     use super::format::VersionField;
     use super::*;
+    use crate::testing::scratch;
 
     #[test]
     fn directory_removal_is_atomic_and_cleans_up_leftovers() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let (_guard, scratch) = &scratch();
         let path = scratch.join("m1");
         for directory in [&path, &remains(&path)] {
             fs::create_dir_all(directory.join("var")).unwrap();
@@ -237,8 +237,7 @@ mod tests {
     /// Removing only the link would leave the data on the other disk.
     #[test]
     fn a_directory_goes_with_the_link_to_it() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let (_guard, scratch) = &scratch();
         let (link, target) = (scratch.join("m1"), scratch.join("disk"));
         // Both an intact directory and the leftovers of a kill.
         for left in [target.clone(), remains(&target)] {
@@ -324,8 +323,7 @@ mod tests {
     /// `regent backup --out /dev/null` must not replace the device, nor `/dev/stdout`.
     #[test]
     fn devices_and_symlinks_are_not_replaced() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let (_guard, scratch) = &scratch();
         let socket = scratch.join("socket");
         let _bound = UnixListener::bind(&socket).unwrap();
         let to_socket = scratch.join("to-socket");

@@ -14,6 +14,8 @@ pub mod name;
 pub mod node_time;
 pub mod program;
 pub mod sha256;
+#[cfg(test)]
+mod testing;
 pub mod text;
 pub mod wait;
 pub mod xml;

@@ -270,22 +270,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::config::{Machine, load};
-
-    fn read(keys: &str) -> Result<ClusterSpec, String> {
-        let text = format!("apiVersion: regent/v1\nname: demo\n{keys}\n");
-        let loaded = load(&text, "cluster.yaml", &Machine::default());
-        let all = |error: crate::config::Diagnostics| format!("{error:?}");
-        loaded.map(|loaded| loaded.spec).map_err(all)
-    }
+    use crate::testing::{assert_refused, spec};
 
     #[test]
     fn mappings_are_read_and_survive_the_record() {
-        let ports = read(
+        let ports = spec(
             "ports:\n- {hostPort: 8080, service: web}\n- {hostPort: '81', service: shop/db, port: sql, protocol: TCP}\n\
              - {hostPort: 82, nodePort: 30080, address: '::'}",
         );
-        let ports = ports.unwrap().ports;
+        let ports = ports.ports;
         let shown = ports
             .iter()
             .map(|it| format!("{} {}", it.listen(), it.target));
@@ -306,49 +299,33 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        for (keys, message) in [
-            ("ports: ['8080:80']", "must be a map"),
-            ("ports: [{hostPort: 80}]", "needs `service` or `nodePort`"),
-            ("ports: [{service: web}]", "`hostPort` is missing"),
-            ("ports: [{hostPort: 0, service: web}]", "not a port"),
-            ("ports: [{hostPort: 65536, service: web}]", "not a port"),
+        for (entries, message) in [
+            ("'8080:80'", "must be a map"),
+            ("{hostPort: 80}", "needs `service` or `nodePort`"),
+            ("{service: web}", "`hostPort` is missing"),
+            ("{hostPort: 0, service: web}", "not a port"),
+            ("{hostPort: 65536, service: web}", "not a port"),
+            ("{hostPort: 80, service: web, port: 0}", "not a port"),
+            ("{hostPort: 80, service: 'web:80'}", "not the name"),
+            ("{hostPort: 80, service: svc/web}", "kubectl's notation"),
             (
-                "ports: [{hostPort: 80, service: web, port: 0}]",
-                "not a port",
-            ),
-            ("ports: [{hostPort: 80, service: 'web:80'}]", "not the name"),
-            (
-                "ports: [{hostPort: 80, service: svc/web}]",
-                "kubectl's notation",
-            ),
-            (
-                "ports: [{hostPort: 80, service: web, nodePort: 1}]",
+                "{hostPort: 80, service: web, nodePort: 1}",
                 "cannot go with",
             ),
+            ("{hostPort: 80, nodePort: 1, protocol: UDP}", "only TCP"),
+            ("{hostPort: 80, nodePort: 1, address: all}", "not an IP"),
             (
-                "ports: [{hostPort: 80, nodePort: 1, protocol: UDP}]",
-                "only TCP",
-            ),
-            (
-                "ports: [{hostPort: 80, nodePort: 1, address: all}]",
-                "not an IP",
-            ),
-            (
-                "ports: [{hostPort: 80, nodePort: 1}, {hostPort: 80, nodePort: 2, address: 0.0.0.0}]",
+                "{hostPort: 80, nodePort: 1}, {hostPort: 80, nodePort: 2, address: 0.0.0.0}",
                 "used twice",
             ),
-            (
-                "ports: [{hostPort: 80, nodePort: 1}]\nkubeconfig: {context: true, port: 80}",
-                "also a `hostPort`",
-            ),
-            (
-                "kubeconfig: {context: true}\nhypervisor: {connect: 'lxc:///system'}",
-                "needs a private lab",
-            ),
         ] {
-            let error = read(keys).unwrap_err();
-            assert!(error.contains(message), "{keys}: {error}");
+            assert_refused(&format!("ports: [{entries}]"), message);
         }
+        let same_port =
+            "ports: [{hostPort: 80, nodePort: 1}]\nkubeconfig: {context: true, port: 80}";
+        assert_refused(same_port, "also a `hostPort`");
+        let shared = "kubeconfig: {context: true}\nhypervisor: {connect: 'lxc:///system'}";
+        assert_refused(shared, "needs a private lab");
     }
 
     proptest! {

@@ -201,14 +201,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::config::{Machine, load};
+    use crate::testing::load_keys;
 
     const SERVERS: &str = "controlPlane: {machines: [192.0.2.21]}\nworkers: {count: 0}\nloadBalancer: {on: controlPlane, address: 192.0.2.10}\nnetwork: {cidr: 192.0.2.0/24}\n";
 
     /// The pool that a file gives, or its errors.
     fn pool(text: &str) -> String {
-        let text = format!("apiVersion: regent/v1\nname: demo\n{text}\n");
-        match load(&text, "cluster.yaml", &Machine::default()) {
+        match load_keys(text) {
             Ok(loaded) => {
                 let range = loaded.spec.service_addresses();
                 let range = range.map_or("none".to_owned(), |range| range.to_string());
@@ -248,7 +247,7 @@ mod tests {
     #[test]
     fn an_unusable_pool_is_refused() {
         let adopted = "controlPlane: {adopted: {one: 192.0.2.21}, endpoint: none}\nworkers: {count: 0}\nnetwork: {cidr: 192.0.2.0/24, cni: none}\naddons: {storage: true}";
-        for (said, expected) in [
+        for (output, expected) in [
             (with_range("", "198.18.0.32"), "reserved for nodes"),
             (with_range("", "198.18.0.12"), "reserved for nodes"),
             (with_range("", "198.18.0.128/25"), "not within"),
@@ -271,7 +270,7 @@ mod tests {
             ),
             (pool(adopted), "with adopted nodes"),
         ] {
-            assert!(said.contains(expected), "{expected}: {said}");
+            assert!(output.contains(expected), "{expected}: {output}");
         }
     }
 

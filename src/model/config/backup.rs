@@ -154,6 +154,7 @@ pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{assert_refused, load_keys};
 
     #[test]
     fn recipients_are_validated_with_their_checksum() {
@@ -179,18 +180,12 @@ mod tests {
 
     #[test]
     fn backups_must_be_on_persistent_storage() {
-        let loaded = |to: &str| {
-            let key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
-            let file = format!(
-                "apiVersion: regent/v1\nname: demo\nbackup: {{recipient: {key}, to: {to}}}\n"
-            );
-            crate::config::load(&file, "cluster.yaml", &Default::default())
-        };
+        let key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+        let keys = |to: &str| format!("backup: {{recipient: {key}, to: {to}}}");
         for place in ["/tmp", "/tmp/backups", "/var/run/backups", "/var/lock/a"] {
-            let said = loaded(place).unwrap_err().to_string();
-            assert!(said.contains("backups cannot be stored in"), "{said}");
+            assert_refused(&keys(place), "backups cannot be stored in");
         }
-        loaded("/srv/tmp").unwrap();
+        load_keys(&keys("/srv/tmp")).unwrap();
     }
 
     #[test]

@@ -305,7 +305,7 @@ pub(super) fn extra_args() -> Rule<ExtraArgs> {
 
 fn read_extra_args(node: &Node) -> Result<ExtraArgs, ValueErrors> {
     let (mut args, mut wrong) = (ExtraArgs::default(), Vec::new());
-    let mut seen = BTreeSet::new();
+    let mut components = BTreeSet::new();
     for (key, flags) in entries(node)? {
         let name = text(key).unwrap_or_default();
         let Some(component) = COMPONENTS.iter().find(|known| known.name == name) else {
@@ -319,7 +319,7 @@ fn read_extra_args(node: &Node) -> Result<ExtraArgs, ValueErrors> {
             ));
             continue;
         };
-        if !seen.insert(name) {
+        if !components.insert(name) {
             wrong.push((twice(name), key.span.clone()));
             continue;
         }

@@ -37,8 +37,8 @@ pub(super) fn taints() -> Rule<Vec<Taint>> {
     });
     Rule::new(schema, move |node| {
         let taints = read_items(node, example, read_taint)?;
-        let mut seen = BTreeSet::new();
-        let is_new = |taint: &Taint| seen.insert((taint.key.clone(), taint.effect.clone()));
+        let mut taken = BTreeSet::new();
+        let is_new = |taint: &Taint| taken.insert((taint.key.clone(), taint.effect.clone()));
         if taints.iter().all(is_new) {
             return Ok(taints);
         }

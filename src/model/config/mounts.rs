@@ -245,20 +245,14 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::config::{Machine, load};
-
-    fn read(rest: &str) -> Result<Vec<MountSpec>, String> {
-        let text = format!("apiVersion: regent/v1\nname: demo\n{rest}\n");
-        let loaded = load(&text, "cluster.yaml", &Machine::default());
-        loaded.map(|it| it.spec.mounts).map_err(|it| it.to_string())
-    }
+    use crate::testing::{assert_refused, spec};
 
     #[test]
     fn both_forms_of_a_mount_mean_the_same() {
-        let short = read("mounts: [./my src:/src/:ro, /srv:/mnt//data]").unwrap();
+        let short = spec("mounts: [./my src:/src/:ro, /srv:/mnt//data]").mounts;
         let long = "mounts:\n- {hostPath: ./my src, nodePath: /src, readOnly: yes}\n\
                     - {hostPath: /srv, nodePath: /mnt/data}";
-        assert_eq!(short, read(long).unwrap());
+        assert_eq!(short, spec(long).mounts);
         assert_eq!(short[1].node_path.as_str(), "/mnt/data");
         assert!(short[0].read_only && !short[1].read_only);
     }
@@ -293,8 +287,7 @@ mod tests {
                 "only a private lab",
             ),
         ] {
-            let error = read(rest).unwrap_err();
-            assert!(error.contains(cause), "{rest}: {error}");
+            assert_refused(rest, cause);
         }
     }
 
@@ -302,7 +295,7 @@ mod tests {
     fn different_nodes_can_have_different_directories_at_one_path() {
         let rest = "mounts:\n- {hostPath: a, nodePath: /data, nodes: [w1]}\n\
                     - {hostPath: b, nodePath: /data, nodes: [controlPlane, w2]}";
-        let second = &read(rest).unwrap()[1];
+        let second = &spec(rest).mounts[1];
         assert!(second.is_for("m3", false) && second.is_for("w2", true));
         assert!(!second.is_for("w1", true));
     }

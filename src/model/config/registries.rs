@@ -275,18 +275,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::config::{ClusterSpec, Machine, load};
-
-    fn read(keys: &str) -> Result<ClusterSpec, String> {
-        let text = format!("apiVersion: regent/v1\nname: demo\n{keys}\n");
-        let loaded = load(&text, "cluster.yaml", &Machine::default());
-        loaded.map(|it| it.spec).map_err(|it| it.to_string())
-    }
+    use crate::testing::{assert_refused, spec};
 
     #[test]
     fn hosts_and_mirrors_get_one_spelling() {
         let keys = "registries:\n  Index.Docker.io:\n    mirrors: [https://Mirror.test/v2/hub/, 'http://[::1]:5000', b.test]";
-        let registries = read(keys).unwrap().registries;
+        let registries = spec(keys).registries;
         let mirrors = json!(["https://mirror.test/hub", "http://[::1]:5000", "b.test"]);
         let stored = json!({"docker.io": {"mirrors": mirrors}});
         assert_eq!(json!(registries), stored);
@@ -295,7 +289,7 @@ mod tests {
 
     #[test]
     fn each_mistake_is_named() {
-        for (keys, said) in [
+        for (keys, cause) in [
             ("registries: {'https://a.test': {}}", "not a registry host"),
             ("registries: {a.test: {}, A.test: {}}", "given twice"),
             ("registries: {a.test: {username: u}}", "has no password"),
@@ -316,8 +310,7 @@ mod tests {
             ("caches: [team/cache]", "needs a host"),
             ("caches: ['a.test/cache:latest']", "not a repository name"),
         ] {
-            let error = read(keys).unwrap_err();
-            assert!(error.contains(said), "{keys}: {error}");
+            assert_refused(keys, cause);
         }
     }
 

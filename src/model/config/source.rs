@@ -123,23 +123,16 @@ mod tests {
     }
 
     #[test]
-    fn the_quoted_line_does_not_show_a_login() {
-        let text = "apiVersion: regent/v1\nname: a\ndownloads:\n  github: https://ada:s\u{e9}cret@m.example\n";
-        let loaded = crate::config::load(text, "cluster.yaml", &Default::default());
-        let shown = loaded.unwrap_err().to_string();
-        assert!(shown.contains("https://***********@m.example"), "{shown}");
-        assert!(!shown.contains("cret"), "{shown}");
-    }
-
-    #[test]
-    fn the_quoted_line_does_not_show_a_password() {
-        let text = "apiVersion: regent/v1\nname: a\nregistries:\n  r.example:\n    password: h\u{e9}rring\n";
-        let loaded = crate::config::load(text, "cluster.yaml", &Default::default());
-        let shown = loaded.unwrap_err().to_string();
-        assert!(
-            shown.contains("password: ********") && !shown.contains("rring"),
-            "{shown}"
-        );
+    fn the_quoted_line_shows_neither_a_login_nor_a_password() {
+        let login = "downloads:\n  github: https://ada:s\u{e9}cret@m.example";
+        let password = "registries:\n  r.example:\n    password: h\u{e9}rring";
+        for (keys, masked, secret) in [
+            (login, "https://***********@m.example", "cret"),
+            (password, "password: ********", "rring"),
+        ] {
+            let shown = crate::testing::load_keys(keys).unwrap_err().to_string();
+            assert!(shown.contains(masked) && !shown.contains(secret), "{shown}");
+        }
     }
 
     #[test]

@@ -200,13 +200,13 @@ mod tests {
             ("2000000KB", Memory::mib(1954)),
             ("2TB", Memory::gib(2048)),
         ] {
-            let said = text.parse::<Memory>().unwrap_err().in_full();
-            let hint = said.rsplit('`').nth(1).unwrap();
-            assert_eq!(hint.parse(), Ok(meant), "{said}");
+            let message = text.parse::<Memory>().unwrap_err().in_full();
+            let hint = message.rsplit('`').nth(1).unwrap();
+            assert_eq!(hint.parse(), Ok(meant), "{message}");
         }
         for text in ["99999999999Ti", "99999999999G", "18446744073709551615"] {
-            let said = text.parse::<Memory>().unwrap_err().in_full();
-            assert!(said.ends_with(TOO_LARGE_HINT), "{said}");
+            let message = text.parse::<Memory>().unwrap_err().in_full();
+            assert!(message.ends_with(TOO_LARGE_HINT), "{message}");
         }
     }
 

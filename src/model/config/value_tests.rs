@@ -6,26 +6,12 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::{ClusterSpec, Limit, Machine, Memory, Period, load};
+use super::{Limit, Memory, Period};
+use crate::testing::{assert_refused, spec};
 
-fn loaded(keys: &str) -> Result<ClusterSpec, String> {
-    let text = format!("apiVersion: regent/v1\nname: demo\n{keys}\n");
-    let loaded = load(&text, "cluster.yaml", &Machine::default());
-    loaded.map(|file| file.spec).map_err(|all| all.to_string())
-}
-
-fn spec(keys: &str) -> ClusterSpec {
-    loaded(keys).unwrap_or_else(|error| panic!("{error}"))
-}
-
-#[track_caller]
-fn assert_refused(keys: &str, because: &str) {
-    let error = loaded(keys).err().unwrap_or_else(|| panic!("{keys}"));
-    assert!(error.contains(because), "{error}");
-}
-
+/// UNITS
 #[test]
-fn case_units() {
+fn values_are_read_as_kubernetes_users_type_them() {
     let spec = spec(
         r#"
 controlPlane: {memory: 4Gi, cpus: 4000m}

@@ -331,8 +331,7 @@ mod tests {
     }
 
     fn loaded(version: &str) -> Result<(String, String), String> {
-        let text = format!("apiVersion: regent/v1\nname: demo\nkubernetes: {version}\n");
-        match crate::config::load(&text, "cluster.yaml", &Default::default()) {
+        match crate::testing::load_keys(&format!("kubernetes: {version}")) {
             Ok(file) => Ok((file.spec.kubernetes.to_string(), file.warnings.to_string())),
             Err(errors) => Err(errors.to_string()),
         }
@@ -369,13 +368,14 @@ mod tests {
         assert!(loaded("1.4").unwrap_err().contains("if this was 1.40"));
     }
 
+    /// WORDS
     #[test]
-    fn case_words() {
+    fn versions_parse_or_name_their_mistake() {
         for good in ["1.35.4", "v1.35.4", "1.35", "v1.35"] {
             let version: KubernetesVersion = good.parse().unwrap();
             assert_eq!(version.to_string(), "1.35.4", "{good}");
         }
-        for (bad, said) in [
+        for (bad, message) in [
             ("", "`` is not a version"),
             ("1.30.9", "version 1.30.9 is not supported"),
             ("v1.30", "version 1.30 is not supported"),
@@ -393,7 +393,7 @@ mod tests {
             ("vv1.35.4", "`vv1.35.4` is not a version"),
         ] {
             let error = bad.parse::<KubernetesVersion>().unwrap_err();
-            assert_eq!(error.to_string(), said);
+            assert_eq!(error.to_string(), message);
         }
     }
 }

@@ -192,10 +192,10 @@ mod tests {
     #[test]
     fn an_error_does_not_repeat_the_lines_around_it() {
         let error = from_str::<(String, bool)>("- c2VjcmV0\n- yes\n").unwrap_err();
-        let told = crate::event::chain(&error);
+        let message = crate::event::chain(&error);
         assert!(
-            told.contains("line 2") && !told.contains("c2VjcmV0"),
-            "{told}"
+            message.contains("line 2") && !message.contains("c2VjcmV0"),
+            "{message}"
         );
     }
 }

@@ -85,22 +85,21 @@ pub(super) fn changes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Driver, Machine, load};
+    use crate::config::Driver;
     use crate::plan::derive::{self, ReferencedFiles};
     use crate::plan::difference;
+    use crate::testing::{assert_refused, spec};
 
-    const HEAD: &str = "apiVersion: regent/v1\nname: demo\n";
     const EGRESS: &str = "network: {egress: true}\n";
     const SHARED: &str = "hypervisor: {connect: 'lxc:///system'}\n";
 
     fn plan(keys: &str, pin: Option<&str>) -> Plan {
-        let loaded = load(&format!("{HEAD}{keys}"), "f", &Machine::default());
         let pins = pin.map(|digest| ("example.com/app:1".to_owned(), digest.to_owned()));
         let files = ReferencedFiles {
             image_pins: pins.into_iter().collect(),
             ..ReferencedFiles::default()
         };
-        derive::plan(&loaded.unwrap().spec, Driver::Lxc, files)
+        derive::plan(&spec(keys), Driver::Lxc, files)
     }
 
     #[test]
@@ -127,9 +126,8 @@ mod tests {
 
     #[test]
     fn the_cache_is_refused_outside_a_private_lab() {
-        let text = format!("{HEAD}{SHARED}imageCache: enabled\n");
-        let refused = format!("{:?}", load(&text, "f", &Machine::default()).unwrap_err());
-        assert!(refused.contains("inside a lab's own network"), "{refused}");
+        let keys = format!("{SHARED}imageCache: enabled");
+        assert_refused(&keys, "inside a lab's own network");
     }
 
     #[test]

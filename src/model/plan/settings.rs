@@ -77,7 +77,7 @@ impl Plan {
             (&flags.etcd, "etcd"),
             (&flags.kubelet, "kubeletconfiguration"),
         ];
-        let told = components.into_iter().filter_map(|(flags, name)| {
+        let inputs = components.into_iter().filter_map(|(flags, name)| {
             let runs = match (node.role, name) {
                 (_, "etcd") => node.has_member(),
                 (NodeRole::ControlPlane, _) | (NodeRole::Worker, "kubeletconfiguration") => true,
@@ -89,13 +89,13 @@ impl Plan {
         });
         let volumes = &self.custom.volumes;
         let has_volumes = node.role == NodeRole::ControlPlane && !volumes.is_empty();
-        let told = told.chain(has_volumes.then(|| json!(volumes)));
+        let inputs = inputs.chain(has_volumes.then(|| json!(volumes)));
         // A node that changes in place gets new files in its turn, and keeps the old ones if it does not come up.
         let files: Vec<_> = self.custom.files_of(node).collect();
         let has_files = node.changes_in_place() && !files.is_empty();
-        let told = told.chain(has_files.then(|| json!(files)));
-        let told = Value::from_iter(told).to_string();
-        let mut digits = Sha256::of(told.as_bytes()).to_string();
+        let inputs = inputs.chain(has_files.then(|| json!(files)));
+        let inputs = Value::from_iter(inputs).to_string();
+        let mut digits = Sha256::of(inputs.as_bytes()).to_string();
         digits.truncate(DIGITS);
         digits
     }
@@ -123,11 +123,11 @@ mod tests {
             let mut spec = ClusterSpec::new("demo".parse().unwrap());
             change(&mut spec.kubeadm.extra_args);
             let patch = (!patch.is_empty()).then(|| (patch.to_owned(), "spec: {}".to_owned()));
-            let beside = ReferencedFiles {
+            let files = ReferencedFiles {
                 patches: patch.into_iter().collect(),
                 ..ReferencedFiles::default()
             };
-            derive::plan(&spec, Driver::Lxc, beside)
+            derive::plan(&spec, Driver::Lxc, files)
         };
         let now = plan(|_| {}, "");
         for (wanted, changed) in [

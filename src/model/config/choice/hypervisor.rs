@@ -197,23 +197,18 @@ mod tests {
             driver: Driver::Qemu,
             reason: "the machine".to_owned(),
         };
-        let of = |choice: &str, connect: &str| {
-            let (choice, connect): (DriverChoice, Connect) =
-                (choice.parse().unwrap(), connect.parse().unwrap());
-            let decision = choice.resolve(&connect, machine);
-            (decision.driver, decision.reason == "the machine")
-        };
-        assert_eq!(of("auto", "private"), (Driver::Qemu, true));
-        assert_eq!(of("lxc", "private"), (Driver::Lxc, false));
-        assert_eq!(of("auto", "lxc:///system"), (Driver::Lxc, false));
-        assert_eq!(
-            of("auto", "qemu:///system?socket=/x"),
-            (Driver::Qemu, false)
-        );
-        assert_eq!(
-            of("auto", "qemu+ssh://root@host/system"),
-            (Driver::Qemu, false)
-        );
+        for (choice, connect, driver, is_probed) in [
+            ("auto", "private", Driver::Qemu, true),
+            ("lxc", "private", Driver::Lxc, false),
+            ("auto", "lxc:///system", Driver::Lxc, false),
+            ("auto", "qemu:///system?socket=/x", Driver::Qemu, false),
+            ("auto", "qemu+ssh://root@host/system", Driver::Qemu, false),
+        ] {
+            let choice: DriverChoice = choice.parse().unwrap();
+            let decision = choice.resolve(&connect.parse().unwrap(), machine);
+            let found = (decision.driver, decision.reason == "the machine");
+            assert_eq!(found, (driver, is_probed), "{choice} {connect}");
+        }
     }
 
     #[test]

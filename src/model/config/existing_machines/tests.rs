@@ -1,5 +1,6 @@
 use super::*;
-use crate::config::{Machine, load};
+use crate::config::Diagnostics;
+use crate::testing::{load_file, load_keys, plan_of};
 
 #[test]
 fn a_machine_is_an_address_and_perhaps_a_user_and_a_port() {
@@ -18,6 +19,13 @@ fn a_machine_is_an_address_and_perhaps_a_user_and_a_port() {
     }
 }
 
+/// Checks the messages alone, without the quoted lines and the hints.
+#[track_caller]
+fn assert_reports(errors: &Diagnostics, message: &str) {
+    let found = errors.iter().any(|it| it.to_string().contains(message));
+    assert!(found, "{message} in {errors}");
+}
+
 const WHOLE: &str = "apiVersion: regent/v1\nname: demo\nnetwork: {cidr: 192.0.2.0/24}\n\
      controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}\nworkers: {machines: [192.0.2.21]}\n\
      loadBalancer: {on: controlPlane, address: 192.0.2.10}\n";
@@ -27,9 +35,8 @@ fn machine_settings_override_the_ssh_section() {
     let own = "labels: {disk: ssd, zone: a}, machines: [u@192.0.2.22:2, {address: 192.0.2.21, host: w, key: own, jump: none, labels: {zone: b}}]";
     let text = WHOLE.replace("machines: [192.0.2.21]", own)
         + "ssh: {user: admin, port: 2222, key: all, jump: gate}\n";
-    let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
-    let plan =
-        crate::plan::derive::plan(&loaded.spec, crate::config::Driver::Lxc, Default::default());
+    let loaded = load_file(&text).unwrap();
+    let plan = plan_of(&loaded.spec);
     let workers = plan.nodes[3..].iter();
     let workers: Vec<_> = workers.map(|node| (&node.machine, &node.labels)).collect();
     let wanted = json!([
@@ -47,9 +54,8 @@ fn adopted_nodes_mix_with_regent_nodes() {
         "controlPlane: {machines: [192.0.2.11, ",
         "controlPlane: {adopted: {server1: root@192.0.2.11}, machines: [",
     );
-    let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
-    let plan =
-        crate::plan::derive::plan(&loaded.spec, crate::config::Driver::Lxc, Default::default());
+    let loaded = load_file(&text).unwrap();
+    let plan = plan_of(&loaded.spec);
     let nodes = plan.control_plane().map(|node| {
         let own = (node.adopted, node.balances(), node.files.is_empty());
         (node.name.as_str(), node.address.octets()[3], own)
@@ -66,7 +72,7 @@ fn adopted_nodes_mix_with_regent_nodes() {
 fn joining_refused_rejects_new_nodes() {
     let found = "apiVersion: regent/v1\nname: demo\njoining: refused\nnetwork: {cidr: 192.0.2.0/24}\n\
          controlPlane: {adopted: {server1: 192.0.2.11}}\nworkers: {count: 0}\nloadBalancer: {external: 192.0.2.9}\n";
-    let read = |text: &str| load(text, "cluster.yaml", &Machine::default()).map(drop);
+    let read = |text: &str| load_file(text).map(drop);
     read(found).unwrap();
     for (from, to) in [
         ("{count: 0}", "{machines: [192.0.2.21]}"),
@@ -81,7 +87,7 @@ fn joining_refused_rejects_new_nodes() {
 
 #[test]
 fn there_are_as_many_nodes_as_machines() {
-    let loaded = load(WHOLE, "cluster.yaml", &Machine::default()).unwrap();
+    let loaded = load_file(WHOLE).unwrap();
     assert_eq!(loaded.spec.control_plane.count, 3);
     assert_eq!(loaded.spec.workers.count, 1);
     assert_eq!(loaded.spec.connect(), Connect::Machines);
@@ -94,10 +100,8 @@ fn external_load_balancer_is_the_endpoint_in_any_network() {
         "{on: controlPlane, address: 192.0.2.10}",
         "{external: 198.51.100.7}",
     );
-    let spec = load(&text, "cluster.yaml", &Machine::default())
-        .unwrap()
-        .spec;
-    let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
+    let spec = load_file(&text).unwrap().spec;
+    let plan = plan_of(&spec);
     assert!(plan.external_balancer());
     assert_eq!(plan.control_plane_endpoint().unwrap(), "198.51.100.7:6443");
     assert_eq!(plan.nodes.len(), 4);
@@ -112,17 +116,17 @@ fn several_adopted_nodes_may_use_one_node_as_endpoint() {
             "apiVersion: regent/v1\nname: demo\nnetwork: {{cidr: 192.0.2.0/24, cni: none}}\nworkers: {{count: 0}}\n\
              controlPlane: {{{NODES}{control_plane}}}\nloadBalancer: {{tuning: kubeadm-docs{balancer}}}\n"
         );
-        load(&text, "cluster.yaml", &Machine::default())
+        load_file(&text)
     };
     for own in ["192.0.2.11", "192.0.2.12"] {
         let spec = read(", endpoint: none", &format!(", address: {own}"))
             .unwrap()
             .spec;
-        let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
+        let plan = plan_of(&spec);
         assert_eq!(plan.endpoint().to_string(), format!("{own}:6443"));
         assert!(!plan.external_balancer());
     }
-    for (control_plane, balancer, said) in [
+    for (control_plane, balancer, message) in [
         (
             ", endpoint: none",
             "",
@@ -149,18 +153,13 @@ fn several_adopted_nodes_may_use_one_node_as_endpoint() {
             "192.0.2.11 is the address of a node",
         ),
     ] {
-        let wrong = read(control_plane, balancer).unwrap_err();
-        let all: Vec<_> = wrong.iter().map(ToString::to_string).collect();
-        assert!(
-            all.iter().any(|one| one.contains(said)),
-            "{said} in {all:#?}"
-        );
+        assert_reports(&read(control_plane, balancer).unwrap_err(), message);
     }
 }
 
 #[test]
 fn server_errors_are_reported_at_their_position() {
-    for (from, to, said) in [
+    for (from, to, message) in [
         ("192.0.2.21", "192.0.2.11", "192.0.2.11 is listed twice"),
         (
             "192.0.2.21",
@@ -239,28 +238,16 @@ fn server_errors_are_reported_at_their_position() {
         ),
     ] {
         let text = WHOLE.replace(from, to);
-        let wrong = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
-        let all: Vec<_> = wrong.iter().map(ToString::to_string).collect();
-        assert!(
-            all.iter().any(|one| one.contains(said)),
-            "{said} in {all:#?}"
-        );
+        assert_reports(&load_file(&text).unwrap_err(), message);
     }
     for alone in [
         "loadBalancer: {external: 192.0.2.10}",
         "loadBalancer: {address: 192.0.2.10}",
         "hypervisor: {connect: machines}",
     ] {
-        let text = format!("apiVersion: regent/v1\nname: demo\n{alone}\n");
-        let wrong = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
-        assert!(
-            wrong
-                .iter()
-                .next()
-                .unwrap()
-                .to_string()
-                .contains("the file lists no machines")
-        );
+        let errors = load_keys(alone).unwrap_err();
+        let first = errors.iter().next().unwrap().to_string();
+        assert!(first.contains("the file lists no machines"), "{first}");
     }
 }
 
@@ -270,9 +257,9 @@ fn count_hint_suggests_only_valid_counts() {
     let workers = "workers: {machines: [192.0.2.21]}\n";
     for (without, advised) in [(control_plane, false), (workers, true)] {
         let text = WHOLE.replace(without, "");
-        let said = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
-        let said = said.to_string();
-        assert!(said.contains("lists 0 machines"), "{said}");
-        assert_eq!(said.contains("write `count: 0`"), advised, "{said}");
+        let message = load_file(&text).unwrap_err();
+        let message = message.to_string();
+        assert!(message.contains("lists 0 machines"), "{message}");
+        assert_eq!(message.contains("write `count: 0`"), advised, "{message}");
     }
 }

@@ -2,19 +2,12 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::config::{Driver, Machine, load};
-use crate::plan::derive::{self, ReferencedFiles};
 use crate::plan::render::kubeadm::{InitSecrets, init};
 use crate::plan::{Plan, difference};
+use crate::testing::{assert_refused, load_keys, plan_of, spec};
 
-fn plan(rest: &str) -> Result<Plan, String> {
-    let text = format!("apiVersion: regent/v1\nname: demo\n{rest}\n");
-    let loaded = load(&text, "cluster.yaml", &Machine::default()).map_err(|it| it.to_string())?;
-    Ok(derive::plan(
-        &loaded.spec,
-        Driver::Lxc,
-        ReferencedFiles::default(),
-    ))
+fn plan(keys: &str) -> Plan {
+    plan_of(&spec(keys))
 }
 
 fn audited(level: &str) -> Plan {
@@ -28,7 +21,7 @@ fn audited(level: &str) -> Plan {
   files:
   - {{path: /etc/kubernetes/audit.yaml, content: 'level: {level}', nodes: controlPlane, mode: 600}}"
     );
-    plan(&rest).unwrap()
+    plan(&rest)
 }
 
 /// The nodes whose kubeadm settings differ.
@@ -62,8 +55,8 @@ fn a_changed_file_restarts_only_the_pods_that_mount_it() {
     assert_eq!(restarted(&now, &wanted), "m1 m2 m3");
     let changes = Vec::from_iter(difference(&now, &wanted).into_iter().map(|it| it.key));
     assert_eq!(changes, ["kubeadm.files"]);
-    let unmounted = plan("kubeadm: {files: [{path: /etc/motd, content: hello}]}").unwrap();
-    assert_eq!(restarted(&plan("").unwrap(), &unmounted), "");
+    let unmounted = plan("kubeadm: {files: [{path: /etc/motd, content: hello}]}");
+    assert_eq!(restarted(&plan(""), &unmounted), "");
 }
 
 #[test]
@@ -77,7 +70,7 @@ fn the_kubelet_configuration_becomes_a_typed_patch() {
     systemReserved: {cpu: 1}
     logging: {verbosity: 2, format: json}",
     );
-    let (now, wanted) = (plan("").unwrap(), wanted.unwrap());
+    let now = plan("");
     let patch: serde_json::Value = wanted.patches[0].1.parse().unwrap();
     let expected = json!({
         "maxPods": 200,
@@ -93,7 +86,7 @@ fn the_kubelet_configuration_becomes_a_typed_patch() {
 #[test]
 fn a_node_gets_its_own_labels_over_those_of_its_role() {
     let rest = "workers: {labels: {disk: hdd, a: b}, nodeLabels: {w2: {disk: ssd}}}";
-    let plan = plan(rest).unwrap();
+    let plan = plan(rest);
     let labels = Vec::from_iter(plan.workers().map(|it| &it.labels));
     let expected = json!([{"a": "b", "disk": "hdd"}, {"a": "b", "disk": "ssd"}]);
     assert_eq!(json!(labels), expected);
@@ -136,8 +129,7 @@ fn bad_settings_are_refused_with_their_cause() {
         ("kubeadm: {kubeProxy: none}".to_owned(), "`cni: none`"),
         ("workers: {nodeLabels: {w3: {a: b}}}".to_owned(), "w1 to w2"),
     ] {
-        let error = plan(&rest).unwrap_err();
-        assert!(error.contains(cause), "{rest}: {error}");
+        assert_refused(&rest, cause);
     }
 }
 
@@ -146,7 +138,8 @@ proptest! {
 
     #[test]
     fn no_spelling_reaches_a_managed_path(path in r"(/|/\.|/\.\.|/etc|/hosts|/a){1,5}") {
-        if let Ok(plan) = plan(&format!("kubeadm: {{files: [{{path: {path}, content: a}}]}}")) {
+        if let Ok(loaded) = load_keys(&format!("kubeadm: {{files: [{{path: {path}, content: a}}]}}")) {
+            let plan = plan_of(&loaded.spec);
             let written = plan.custom.files[0].1.path.as_str();
             prop_assert!(!written.starts_with("/etc/hosts"));
             prop_assert!(written.split('/').skip(1).all(|part| !["", ".", ".."].contains(&part)));

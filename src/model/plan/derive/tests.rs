@@ -6,16 +6,13 @@ use super::*;
 use crate::config::*;
 use crate::fixture::planned;
 use crate::plan::*;
+use crate::testing::{load_file, plan_of};
 
 fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
     spec.control_plane.count = control_plane;
     spec.workers.count = workers;
     spec
-}
-
-fn plan(spec: &ClusterSpec) -> Plan {
-    super::plan(spec, Driver::Lxc, ReferencedFiles::default())
 }
 
 /// The warning must not advise `count` in a file that lists servers, where that is refused.
@@ -52,7 +49,7 @@ proptest! {
 
     #[test]
     fn nothing_is_shared_and_everything_is_in_its_range(spec in any_spec()) {
-        let plan = plan(&spec);
+        let plan = plan_of(&spec);
         let nodes = &plan.nodes;
         let distinct = |values: Vec<String>| values.iter().collect::<BTreeSet<_>>().len() == values.len();
         let all = |f: &dyn Fn(&NodePlan) -> String| nodes.iter().map(f).collect::<Vec<_>>();
@@ -76,10 +73,10 @@ proptest! {
 
     #[test]
     fn adding_a_worker_changes_only_files_that_name_it(spec in any_spec()) {
-        let before = plan(&spec);
+        let before = plan_of(&spec);
         let mut grown = spec;
         grown.workers.count = (grown.workers.count + 1).min(224);
-        let after = plan(&grown);
+        let after = plan_of(&grown);
         for old in &before.nodes {
             let new = after.node(&old.name).unwrap();
             for (old, new) in old.files.iter().zip(&new.files) {
@@ -96,7 +93,7 @@ proptest! {
     #[test]
     fn two_clusters_share_no_identifier(a in any_spec(), b in any_spec()) {
         prop_assume!(a.name != b.name);
-        let [a, b] = [plan(&a), plan(&b)];
+        let [a, b] = [plan_of(&a), plan_of(&b)];
         prop_assert_ne!(a.network.bridge, b.network.bridge);
         prop_assert_ne!(a.network.uuid, b.network.uuid);
         let uuids: BTreeSet<Uuid> = a.nodes.iter().map(|n| n.uuid).collect();
@@ -154,7 +151,7 @@ fn planning_uses_no_impure_api() {
 fn plans_read_back_as_they_were_written() {
     let root = std::path::Path::new(regent_testing::CHECKOUT);
     let text = || vec![("a.yaml".to_owned(), "kind: \"X\"\n# ä\n".to_owned())];
-    let beside = || ReferencedFiles {
+    let files = || ReferencedFiles {
         manifests: text(),
         patches: text(),
         node_files: Default::default(),
@@ -179,9 +176,9 @@ fn plans_read_back_as_they_were_written() {
                 continue;
             }
             let text = std::fs::read_to_string(&path).unwrap();
-            let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
+            let loaded = load_file(&text).unwrap();
             for driver in [Driver::Lxc, Driver::Qemu] {
-                let plan = super::plan(&loaded.spec, driver, beside());
+                let plan = super::plan(&loaded.spec, driver, files());
                 let text = serde_json::to_string(&plan).unwrap();
                 let again: Plan = serde_json::from_str(&text).unwrap();
                 assert_eq!(again, plan, "{}", path.display());

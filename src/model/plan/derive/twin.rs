@@ -286,7 +286,10 @@ mod tests {
             adopted(spec);
             spec.network.pod_subnet = "10.244.0.0/24".parse().unwrap();
         });
-        let said = twin(&wide).unwrap_err().to_string();
-        assert!(said.contains(" would not get its own pod subnet"), "{said}");
+        let message = twin(&wide).unwrap_err().to_string();
+        assert!(
+            message.contains(" would not get its own pod subnet"),
+            "{message}"
+        );
     }
 }

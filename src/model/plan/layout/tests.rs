@@ -1,8 +1,8 @@
 use super::*;
-use crate::config::{Driver, Machine, load};
-use crate::plan::derive::{self, NoTwin, twin, twin_notes};
+use crate::plan::derive::{NoTwin, twin, twin_notes};
 use crate::plan::render::kubeadm::configuration;
 use crate::plan::{Reach, difference};
+use crate::testing::{assert_refused, load_file, plan_of};
 
 /// An adopted cluster on a home network, behind an external load balancer.
 const ADOPTED: &str = "apiVersion: regent/v1
@@ -19,9 +19,9 @@ fn read(edits: &[(&str, &str)]) -> Result<(Plan, String), String> {
         assert!(text.contains(from), "{from}");
         text.replace(from, to)
     });
-    let loaded = load(&text, "cluster.yaml", &Machine::default()).map_err(|it| it.to_string())?;
+    let loaded = load_file(&text).map_err(|it| it.to_string())?;
     let warnings = loaded.warnings.iter().map(|it| it.message.clone());
-    let plan = derive::plan(&loaded.spec, Driver::Lxc, Default::default());
+    let plan = plan_of(&loaded.spec);
     Ok((plan, warnings.collect()))
 }
 
@@ -63,8 +63,9 @@ const FAR: [(&str, &str); 2] = [
     ("name: demo", "name: demo\ninstall: host"),
 ];
 
+/// OTHER-SUBNET
 #[test]
-fn case_other_subnet() {
+fn new_nodes_may_be_in_other_subnets() {
     let (now, _) = read(&[]).unwrap();
     let no_cidr = ("cidr: 192.168.1.0/24, ", "");
     for edits in [&FAR[..], &[FAR[0], FAR[1], no_cidr]] {
@@ -89,7 +90,7 @@ fn only_the_virtual_ip_and_the_bridge_need_one_subnet() {
     let near = ("11}}", "11}, machines: [192.168.1.21, 192.168.1.22]}");
     let far_worker = ("12}}", "12}, machines: [10.1.0.31]}");
     read(&[virtual_ip, near, far_worker]).unwrap();
-    for (edits, said) in [
+    for (edits, reason) in [
         (&[virtual_ip, FAR[0], FAR[1]][..], "by ARP"),
         (&[far_worker, (", cni: none", "")], "`cni: bridge` routes"),
         (
@@ -98,12 +99,13 @@ fn only_the_virtual_ip_and_the_bridge_need_one_subnet() {
         ),
     ] {
         let refused = read(edits).unwrap_err();
-        assert!(refused.contains(said), "{refused}");
+        assert!(refused.contains(reason), "{refused}");
     }
 }
 
+/// RANGES-OVERLAP
 #[test]
-fn case_ranges_overlap() {
+fn ranges_may_overlap_the_servers_only_with_their_own_cni() {
     assert!(read(&[]).unwrap().0.removable_pod_range().is_some());
     for key in ["podSubnet", "serviceSubnet"] {
         let (plan, warnings) = with_network(&format!("{key}: 192.168.0.0/16")).unwrap();
@@ -156,14 +158,14 @@ fn dual_stack_ranges_reach_kubeadm_in_their_order_and_twins_run_ipv4() {
         assert!(twin_notes(&plan, &other).concat().contains("IPv4 only"));
 
         let text = ADOPTED.replace("cni: none", &format!("cni: none, {keys}"));
-        let spec = load(&text, "", &Machine::default()).unwrap().spec;
+        let spec = load_file(&text).unwrap().spec;
         assert_eq!(serde_json::json!(spec)["network"]["podSubnet"], pods);
     }
 }
 
 #[test]
 fn unusable_ipv6_ranges_are_refused_with_the_reason() {
-    for (keys, said) in [
+    for (keys, reason) in [
         ("podSubnet: 'fd00::/56'", "IPv6-only"),
         (
             "podSubnet: '10.1.0.0/16,10.2.0.0/16'",
@@ -176,7 +178,7 @@ fn unusable_ipv6_ranges_are_refused_with_the_reason() {
         ),
     ] {
         let refused = with_network(keys).unwrap_err();
-        assert!(refused.contains(said), "{refused}");
+        assert!(refused.contains(reason), "{refused}");
     }
     let bridge = read(&[("cni: none", "podSubnet: '10.1.0.0/16,fd00::/56'")]);
     assert!(bridge.unwrap_err().contains("IPv4 only"));
@@ -209,7 +211,7 @@ fn the_layout_cannot_change_and_restated_defaults_are_no_change() {
 /// A reset empties the certificate directory, and scripts use both directories without quotes.
 #[test]
 fn dangerous_ports_and_directories_are_refused() {
-    for (keys, said) in [
+    for (keys, reason) in [
         ("bindPort: 2379", "belongs to"),
         ("bindPort: 0", "is not a port"),
         ("bindPort: 65536", "is not a port"),
@@ -225,11 +227,9 @@ fn dangerous_ports_and_directories_are_refused() {
         ("imageRepository: 'https://r.example'", "imageRepository"),
     ] {
         let refused = with_kubeadm(keys).unwrap_err();
-        assert!(refused.contains(said), "{keys}: {refused}");
+        assert!(refused.contains(reason), "{keys}: {refused}");
     }
-    let lab = "apiVersion: regent/v1\nname: demo\nkubeadm: {imageRepository: r.example}";
-    let refused = load(lab, "", &Machine::default()).unwrap_err().to_string();
-    assert!(refused.contains("is for servers"), "{refused}");
+    assert_refused("kubeadm: {imageRepository: r.example}", "is for servers");
 }
 
 /// The kubelet starts no pod with two mounts at one path.

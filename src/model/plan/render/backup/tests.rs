@@ -14,8 +14,7 @@ const OLD: &str = "demo-e3b0c442-21000101T000000Z.age";
 
 /// A node's disk with every key, and a backup.
 fn disk() -> (tempfile::TempDir, Utf8PathBuf) {
-    let scratch = tempfile::tempdir().unwrap();
-    let root = Utf8Path::from_path(scratch.path()).unwrap().to_owned();
+    let (scratch, root) = crate::testing::scratch();
     for directory in [
         "etc/kubernetes/pki/etcd",
         "etc/kubernetes/manifests",
@@ -114,8 +113,9 @@ fn another_certificate_directory_is_archived_under_the_default_name() {
     assert_eq!(about["layout"], serde_json::json!(layout));
 }
 
+/// UPPERCASE-BACKUP
 #[test]
-fn case_uppercase_backup_is_labelled_with_a_node_name() {
+fn a_backup_is_labelled_with_a_node_name() {
     let (_scratch, root) = disk();
     for (host, node) in [
         ("M1", "m1"),
@@ -128,8 +128,9 @@ fn case_uppercase_backup_is_labelled_with_a_node_name() {
     }
 }
 
+/// BACKUP-VERSION
 #[test]
-fn case_backup_version_is_the_control_plane_s() {
+fn a_backup_has_the_version_of_the_control_plane() {
     let (_scratch, root) = disk();
     for (image, version) in [
         ("registry.k8s.io/kube-apiserver:v1.35.4", "v1.35.4"),
@@ -146,8 +147,11 @@ fn case_backup_version_is_the_control_plane_s() {
 fn a_backup_that_cannot_be_restored_fails_and_replaces_no_other() {
     let fails = |root: &Utf8Path, lacking: &str| {
         let made = shell(root, 1).output().unwrap();
-        let said = String::from_utf8_lossy(&made.stderr);
-        assert!(!made.status.success() && said.contains(lacking), "{said}");
+        let stderr = String::from_utf8_lossy(&made.stderr);
+        assert!(
+            !made.status.success() && stderr.contains(lacking),
+            "{stderr}"
+        );
         let kept = root.join("backups").read_dir_utf8().unwrap();
         let mut kept: Vec<_> = kept
             .map(|one| one.unwrap().file_name().to_owned())
@@ -205,8 +209,8 @@ fn a_backup_can_be_read_and_stays() {
     let is_new = |path: &Utf8Path| !path.as_str().contains("-2100");
     // Filling the disk would stop etcd.
     let refused = run(root, "1024");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("no room"), "{said}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(stderr.contains("no room"), "{stderr}");
     assert!(!kept().iter().any(|path| is_new(path)));
 
     let made = run(root, "1048576");

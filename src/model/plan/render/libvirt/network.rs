@@ -38,8 +38,9 @@ mod tests {
     use crate::fixture::planned;
     use crate::plan::render::libvirt::network_tag;
 
+    /// FOREIGN
     #[test]
-    fn case_foreign_a_network_carries_its_lab_s_identifier_and_not_only_a_name() {
+    fn a_network_carries_the_id_of_its_lab() {
         let plan = planned(|_| {});
         let id = LabId::draw(&mut [7u8; 16].as_slice()).unwrap();
         let document = network(Some(&id), &plan.network).unwrap();
