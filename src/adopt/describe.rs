@@ -130,19 +130,19 @@ impl Cluster {
         };
         for (component, section, program) in COMPONENTS {
             let place = format!("every static pod of {program}");
-            let told = by_name(flag_list(self.extra_args(section)));
+            let configured = by_name(flag_list(self.extra_args(section)));
             let section = self.configuration.pointer(section).unwrap_or(&Value::Null);
             let Patched { patch, left } = Patched::of(&self.pods, &self.files, program, section);
             named.extend(left);
             if let Some(patch) = patch {
                 write(format!("{program}.yaml"), &place, &patch)?;
             }
-            let flags = tuning::of_pods(&self.pods, program, &told);
+            let flags = tuning::of_pods(&self.pods, program, &configured);
             if !flags.is_empty() {
                 let name = format!("{program}+json.yaml");
                 write(name, &place, &tuning::adding(&flags))?;
             }
-            let edited = static_pods::by_hand(&self.pods, program, &told).into_iter();
+            let edited = static_pods::by_hand(&self.pods, program, &configured).into_iter();
             let edited = edited.filter(|it| !flags.contains_key(it) && !is_settled(component, it));
             named.extend(edited.map(|flag| format!("{program}: the flag --{flag}")));
         }

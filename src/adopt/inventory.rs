@@ -152,7 +152,7 @@ impl Inventory {
 
     /// Reads the variables of Ansible's `ssh` connection plugin, each of which has two names.
     fn login(&self, host: &str, variables: &Value) -> Result<Destination, String> {
-        let said = |what: &str| {
+        let variable = |what: &str| {
             let mut names = ["ansible_ssh_", "ansible_"].into_iter();
             match names.find_map(|prefix| text(&variables[format!("{prefix}{what}")])) {
                 Some(text) if text.contains("{{") => Err(format!(
@@ -162,21 +162,25 @@ impl Inventory {
             }
         };
         let mut ssh = self.given.clone();
-        if let (None, Some(key)) = (&ssh.key, said("private_key_file").transpose()) {
+        if let (None, Some(key)) = (&ssh.key, variable("private_key_file").transpose()) {
             // Ansible resolves the path against the working directory.
             ssh.key = Some(regent_model::file::key_path(".".into(), key?.as_ref()));
         }
         if ssh.jump.is_none() {
-            let arguments = [said("args")?, said("common_args")?, said("extra_args")?];
+            let arguments = [
+                variable("args")?,
+                variable("common_args")?,
+                variable("extra_args")?,
+            ];
             ssh.jump = jump(&arguments.map(Option::unwrap_or_default).join(" "))?;
         }
         let port = |port: String| match port.parse() {
             Ok(0) | Err(_) => Err(format!("`{port}` is not a port")),
             Ok(port) => Ok(port),
         };
-        ssh.port = said("port")?.map(port).transpose()?;
-        let user = said("user")?.map_or(String::new(), |user| user + "@");
-        let place = (user + said("host")?.as_deref().unwrap_or(host)).parse();
+        ssh.port = variable("port")?.map(port).transpose()?;
+        let user = variable("user")?.map_or(String::new(), |user| user + "@");
+        let place = (user + variable("host")?.as_deref().unwrap_or(host)).parse();
         let place: Destination = place.map_err(|error: ValueError| error.to_string())?;
         Ok(place.or(&ssh))
     }
@@ -192,8 +196,8 @@ async fn listed(path: &Utf8Path) -> Result<Inventory, InventoryError> {
     // Ansible exits with 0 even if it parsed nothing. Only its first line is shown: the rest may quote a password from
     // the file.
     parse(&output.stdout).ok_or_else(|| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let first = said
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let first = stderr
             .lines()
             .next()
             .unwrap_or("ansible-inventory listed none");
@@ -259,11 +263,11 @@ fn jump(arguments: &str) -> Result<Option<Jump>, String> {
             Some(("-F", _)) => return Err(unknown()),
             _ => continue,
         };
-        let mut said = option
+        let mut parts = option
             .split([' ', '='])
             .filter(|word| !["", "-q"].contains(word));
-        let name = said.next().unwrap_or_default().to_lowercase();
-        match (&*name, &*said.collect::<Vec<_>>()) {
+        let name = parts.next().unwrap_or_default().to_lowercase();
+        match (&*name, &*parts.collect::<Vec<_>>()) {
             ("proxyjump", [hosts])
             | ("proxycommand", ["ssh", "-W", "%h:%p", hosts] | ["ssh", hosts, "-W", "%h:%p"]) => {
                 return hosts.parse().map(Some).map_err(|_| unknown());

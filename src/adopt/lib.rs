@@ -138,8 +138,8 @@ pub enum AdoptError {
 pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
     let script = [INSPECT_SCRIPT, regent_infra::os::SCRIPT, NEEDS_SCRIPT].join("\n");
-    let said = match server_checks::run(machine, None, &script).await {
-        Ok(said) => said,
+    let output = match server_checks::run(machine, None, &script).await {
+        Ok(output) => output,
         Err(error) => {
             let lets_in = server_checks::run(machine, None, "true").await.is_ok();
             return Err(match lets_in {
@@ -148,7 +148,7 @@ pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
             });
         }
     };
-    Cluster::read(&said).map_err(|what| AdoptError::Unread { host, what })
+    Cluster::read(&output).map_err(|what| AdoptError::Unread { host, what })
 }
 
 /// Inspects the cluster again, on a control-plane node that regent already reaches.
@@ -277,9 +277,9 @@ impl Cluster {
     }
 
     /// Parses the output of [`INSPECT_SCRIPT`]. The error names the missing part.
-    fn read(said: &str) -> Result<Self, &'static str> {
+    fn read(output: &str) -> Result<Self, &'static str> {
         let part = |name: &'static str| {
-            let rest = said.split_once(&format!("--- {name}\n")).ok_or(name);
+            let rest = output.split_once(&format!("--- {name}\n")).ok_or(name);
             rest.map(|(_, rest)| rest.split("\n--- ").next().unwrap_or_default())
         };
         let items = |name: &'static str| {
@@ -339,9 +339,9 @@ mod tests {
 
     /// The first server has no cluster, the second refuses the login, and each of the others has its own cluster.
     async fn shown(machine: &Destination) -> Result<Cluster, AdoptError> {
-        let refused = |said: &str| LookError::Refused {
+        let refused = |output: &str| LookError::Refused {
             host: machine.to_string(),
-            said: said.to_owned(),
+            said: output.to_owned(),
         };
         match machine.host.parse::<Ipv4Addr>().unwrap().octets()[3] {
             10 => Err(AdoptError::Silent(refused("there is no admin.conf"))),
@@ -366,12 +366,12 @@ mod tests {
             assert_eq!(through.to_string(), wanted);
         }
         let refused = found("pod-1", &all).await.unwrap_err().to_string();
-        for said in [
+        for part in [
             "192.0.2.10: there is no admin.conf",
             "192.0.2.11: Permission denied; ",
             "192.0.2.13: from here",
         ] {
-            assert!(refused.contains(said), "{said} in {refused}");
+            assert!(refused.contains(part), "{part} in {refused}");
         }
         // This is not reported as an SSH failure.
         let silent = found("pod-1", &all[..1]).await.unwrap_err();

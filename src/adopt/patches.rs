@@ -66,15 +66,15 @@ pub(super) struct Patched {
 }
 
 impl Patched {
-    /// Compares a component's pods with `told`, its section of kubeadm's configuration. The API also shows additions by
+    /// Compares a component's pods with `section`, its section of kubeadm's configuration. The API also shows additions by
     /// admission, such as a LimitRange's limits, which do not apply to the running containers. `files`, the manifests
     /// of one node, rule those out.
-    pub(super) fn of(pods: &[Value], files: &[Value], program: &str, told: &Value) -> Self {
+    pub(super) fn of(pods: &[Value], files: &[Value], program: &str, section: &Value) -> Self {
         let each: Vec<_> = of(pods, program)
-            .map(|pod| (pod, settings(pod, program, told)))
+            .map(|pod| (pod, settings(pod, program, section)))
             .collect();
         let written = of(files, program).next().map(|file| {
-            let all = settings(file, program, told).into_iter();
+            let all = settings(file, program, section).into_iter();
             all.map(|one| one.to_string()).collect::<BTreeSet<_>>()
         });
         let (mut common, mut left) = (Vec::new(), Vec::new());
@@ -112,7 +112,7 @@ enum Setting<'a> {
     Container(&'a str),
 }
 
-fn settings<'a>(pod: &'a Value, program: &str, told: &Value) -> Vec<Setting<'a>> {
+fn settings<'a>(pod: &'a Value, program: &str, section: &Value) -> Vec<Setting<'a>> {
     let (spec, mut found) = (&pod["spec"], Vec::new());
     let own = named(&spec["containers"]).find(|(name, _)| *name == program);
     let own = own.map_or(&Value::Null, |(_, container)| container);
@@ -130,12 +130,12 @@ fn settings<'a>(pod: &'a Value, program: &str, told: &Value) -> Vec<Setting<'a>>
             found.extend((value != *usual).then_some(Setting::Timer(probe, timer, value)));
         }
     }
-    let is_told = |key: &str, name: &str| named(&told[key]).any(|(told, _)| told == name);
-    let variables = named(&own["env"]).filter(|(name, _)| !is_told("extraEnvs", name));
+    let is_configured = |key: &str, name: &str| named(&section[key]).any(|(it, _)| it == name);
+    let variables = named(&own["env"]).filter(|(name, _)| !is_configured("extraEnvs", name));
     found.extend(variables.map(|(name, variable)| Setting::Variable(name, variable)));
     let volumes = named(&spec["volumes"]).filter(|(name, _)| {
         let kubeadms = VOLUMES.iter().any(|own| name.starts_with(own));
-        !kubeadms && !name.ends_with("ca-certificates") && !is_told("extraVolumes", name)
+        !kubeadms && !name.ends_with("ca-certificates") && !is_configured("extraVolumes", name)
     });
     found.extend(volumes.map(|(name, _)| Setting::Volume(name)));
     let containers = named(&spec["containers"]).chain(named(&spec["initContainers"]));
@@ -227,8 +227,8 @@ mod tests {
     }
 
     /// The container of the patch, and what is left.
-    fn patched(pods: &[Value], told: &Value) -> (Option<Value>, Vec<String>) {
-        let Patched { patch, left } = Patched::of(pods, &pods[..1], "etcd", told);
+    fn patched(pods: &[Value], section: &Value) -> (Option<Value>, Vec<String>) {
+        let Patched { patch, left } = Patched::of(pods, &pods[..1], "etcd", section);
         let left = left.iter().map(|one| one.replace("etcd: ", ""));
         (patch.map(|mut pod| own(&mut pod).take()), left.collect())
     }
@@ -238,9 +238,9 @@ mod tests {
         let mut pod = pod("server1");
         own(&mut pod)["env"] = json!([{ "name": "GOGC", "value": "50" }]);
         pod["spec"]["volumes"][1] = json!({ "name": "told" });
-        let told =
+        let section =
             json!({ "extraEnvs": [{ "name": "GOGC" }], "extraVolumes": [{ "name": "told" }] });
-        assert_eq!(patched(&[pod], &told), (None, vec![]));
+        assert_eq!(patched(&[pod], &section), (None, vec![]));
     }
 
     #[test]

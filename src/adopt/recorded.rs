@@ -10,24 +10,6 @@ use super::limits::Operation;
 use super::static_pods::ADVERTISED;
 use super::{Cluster, Description, Inventory};
 
-const CONFIGURATION: &str = "apiServer:
-  extraArgs:
-  - name: v
-    value: \"2\"
-apiVersion: kubeadm.k8s.io/v1beta4
-certificatesDir: /etc/kubernetes/pki
-clusterName: kubernetes
-etcd:
-  local:
-    dataDir: /var/lib/etcd
-kind: ClusterConfiguration
-kubernetesVersion: VERSION
-networking:
-  dnsDomain: cluster.local
-  podSubnet: 10.244.0.0/16
-  serviceSubnet: 10.96.0.0/12
-";
-
 pub(super) fn node(name: &str, address: &str, control_plane: bool) -> Value {
     let role = control_plane.then(|| (CONTROL_PLANE.to_owned(), json!("")));
     let version = KubernetesVersion::default().tag();
@@ -46,6 +28,14 @@ pub(super) fn api_server(node: &str, address: &str, version: &str) -> Value {
     json!({
         "metadata": { "annotations": { ADVERTISED: format!("{address}:6443") }, "labels": { "component": "kube-apiserver" } },
         "spec": { "nodeName": node, "containers": [container] },
+    })
+}
+
+/// A static pod with only a command.
+pub(super) fn static_pod(program: &str, command: &[&str]) -> Value {
+    json!({
+        "metadata": { "labels": { "component": program } },
+        "spec": { "containers": [{ "command": command }] },
     })
 }
 
@@ -81,11 +71,8 @@ pub(super) fn tutorial() -> Cluster {
     ];
     let pods = vec![api_server("server1", "192.0.2.11", &version)];
     let proxy = "--- proxy server\nhttps://192.0.2.11:6443\n";
-    inspected(
-        &CONFIGURATION.replace("VERSION", &version),
-        [nodes, daemons, pods],
-        proxy,
-    )
+    let configuration = include_str!("recorded/tutorial.yaml").replace("VERSION", &version);
+    inspected(&configuration, [nodes, daemons, pods], proxy)
 }
 
 /// The [`tutorial`] cluster with a second control-plane node.
@@ -160,8 +147,8 @@ impl Cluster {
             spec.changes.is_allowed() && spec.joining.is_allowed(),
             "{text}"
         );
-        let told = KubeadmSettings::read(&self.configuration);
-        assert!(told.fits(&planned(&text)), "{told:?}\n{text}");
+        let settings = KubeadmSettings::read(&self.configuration);
+        assert!(settings.fits(&planned(&text)), "{settings:?}\n{text}");
         text
     }
 

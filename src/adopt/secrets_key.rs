@@ -22,9 +22,9 @@ impl Cluster {
     /// Explains why regent could not restore the configuration from a backup. `flags` are the API server's, from
     /// kubeadm's configuration.
     pub(super) fn encryption_obstacle(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
-        let told = flags.and_then(|flags| flags.get(SECRETS_FLAG)?.as_str());
-        let path = told.or(self.key.first().map(String::as_str))?;
-        let why = if told.is_none() {
+        let configured = flags.and_then(|flags| flags.get(SECRETS_FLAG)?.as_str());
+        let path = configured.or(self.key.first().map(String::as_str))?;
+        let why = if configured.is_none() {
             "is named only in the API server's static pod, not in the ConfigMap kubeadm-config"
         } else if self.key.iter().any(|line| line == "kms") {
             "names a KMS plugin"
@@ -66,10 +66,13 @@ mod tests {
             { "hostPath": "/etc/kubernetes/enc", "mountPath": "/etc/kubernetes/enc" },
             { "hostPath": "/srv/keys", "mountPath": "/etc/kubernetes/keys" },
         ]);
-        let obstacle = |path: &str, seen: &[&str]| {
+        let obstacle = |path: &str, lines: &[&str]| {
             let cluster = Cluster {
                 configuration: json!({ "apiServer": { "extraVolumes": volumes } }),
-                key: seen.iter().map(|line| line.replace("SAME", path)).collect(),
+                key: lines
+                    .iter()
+                    .map(|line| line.replace("SAME", path))
+                    .collect(),
                 ..Cluster::default()
             };
             let flags = json!({ SECRETS_FLAG: path });
@@ -78,7 +81,7 @@ mod tests {
         let usual = "/etc/kubernetes/enc/enc.yaml";
         assert_eq!(obstacle(usual, &["SAME"]), None);
         assert_eq!(obstacle("/etc/kubernetes/pki/enc.yaml", &["SAME"]), None);
-        for (path, seen, why) in [
+        for (path, lines, why) in [
             (usual, &["SAME", "kms"][..], "KMS"),
             (usual, &[], "not a file"),
             (usual, &["/srv/keys/enc.yaml"], "not a file"),
@@ -86,8 +89,8 @@ mod tests {
             ("/etc/kubernetes/keys/enc.yaml", &["SAME"], "no volume"),
             ("/etc/kubernetes/enc.yaml", &["SAME"], "no volume"),
         ] {
-            let said = obstacle(path, seen).unwrap();
-            assert!(said.contains(why), "{why} in {said}");
+            let message = obstacle(path, lines).unwrap();
+            assert!(message.contains(why), "{why} in {message}");
         }
     }
 }

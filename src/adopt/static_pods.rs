@@ -40,13 +40,13 @@ pub(super) fn api_versions(pods: &[Value]) -> impl Iterator<Item = (&str, Kubern
 /// The directory on the host that holds an etcd pod's data.
 pub(super) fn etcd_data_dir(pod: &Value) -> Option<&str> {
     let list = |list| Value::as_array(list).into_iter().flatten();
-    let told = flags(pod).filter(|(flag, _)| *flag == "data-dir").last();
-    let told = told.map(|(_, path)| path);
+    let configured = flags(pod).filter(|(flag, _)| *flag == "data-dir").last();
+    let configured = configured.map(|(_, path)| path);
     let mut mounts = list(&pod["spec"]["containers"][0]["volumeMounts"]);
-    let name = match mounts.find(|mount| told.is_some_and(|told| mount["mountPath"] == told)) {
+    let name = match mounts.find(|mount| configured.is_some_and(|it| mount["mountPath"] == it)) {
         Some(mount) => mount["name"].as_str()?,
         // The directory is within a volume, which kubeadm mounts at its own path.
-        None if told.is_some() => return told,
+        None if configured.is_some() => return configured,
         None => "etcd-data",
     };
     let volume = list(&pod["spec"]["volumes"]).find(|volume| volume["name"] == name);
@@ -70,16 +70,16 @@ const VALUES: [(&str, &str); 6] = [
 /// kubeadm's default issuer of service account tokens, without the cluster domain.
 const ISSUER: &str = "https://kubernetes.default.svc.";
 
-/// The flags of a component that differ from kubeadm's defaults and from `told`, the flags in its configuration.
+/// The flags of a component that differ from kubeadm's defaults and from `configured`, the flags in its configuration.
 pub(super) fn by_hand<'a>(
     pods: &'a [Value],
     program: &str,
-    told: &Map<String, Value>,
+    configured: &Map<String, Value>,
 ) -> BTreeSet<&'a str> {
     let is_given = |flag: &str, value: &str| {
         let usual = VALUES.iter().find(|(name, _)| *name == flag);
-        match (told.get(flag), usual) {
-            (Some(told), _) => told == value,
+        match (configured.get(flag), usual) {
+            (Some(configured), _) => configured == value,
             (None, Some((_, usual))) => *usual == value,
             (None, None) if flag == "service-account-issuer" => value.starts_with(ISSUER),
             (None, None) => kubeadms(program).contains(&flag),
@@ -193,11 +193,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::recorded::static_pod;
 
     /// New API servers would otherwise admit requests that the first one rejects.
     #[test]
     fn a_value_that_was_edited_is_found() {
-        let told = Map::from_iter([("v".to_owned(), json!("2"))]);
+        let configured = Map::from_iter([("v".to_owned(), json!("2"))]);
         for (flag, edited) in [
             ("--enable-admission-plugins=NodeRestriction", false),
             (
@@ -213,11 +214,8 @@ mod tests {
             ("--v=2", false),
             ("--v=4", true),
         ] {
-            let pods = [json!({
-                "metadata": { "labels": { "component": "kube-apiserver" } },
-                "spec": { "containers": [{ "command": [flag] }] },
-            })];
-            let found = by_hand(&pods, "kube-apiserver", &told);
+            let pods = [static_pod("kube-apiserver", &[flag])];
+            let found = by_hand(&pods, "kube-apiserver", &configured);
             assert_eq!(!found.is_empty(), edited, "{flag}");
         }
     }
@@ -231,13 +229,10 @@ mod tests {
             "--audit-log-path=-",
             "--encryption-provider-config=/etc/kubernetes/enc.yaml",
         ];
-        let pod = json!({
-            "metadata": { "labels": { "component": "kube-apiserver" } },
-            "spec": { "containers": [{ "command": command }] },
-        });
-        let told = Map::from_iter([("audit-log-path".to_owned(), json!("-"))]);
+        let pod = static_pod("kube-apiserver", &command);
+        let configured = Map::from_iter([("audit-log-path".to_owned(), json!("-"))]);
         let pods = [pod.clone(), pod];
-        let found = |program| by_hand(&pods, program, &told);
+        let found = |program| by_hand(&pods, program, &configured);
         assert_eq!(
             found("kube-apiserver"),
             ["encryption-provider-config"].into()

@@ -29,11 +29,11 @@ pub(super) fn of_kubelet(configuration: &Value) -> Map<String, Value> {
 }
 
 /// The flags with a number or a duration that all static pods of a component share. kubeadm's default flags, and those
-/// in `told`, are left out.
+/// in `configured`, are left out.
 pub(super) fn of_pods<'a>(
     pods: &'a [Value],
     program: &str,
-    told: &Map<String, Value>,
+    configured: &Map<String, Value>,
 ) -> BTreeMap<&'a str, &'a str> {
     let each = static_pods::of(pods, program).map(|pod| flags(pod).collect::<BTreeMap<_, _>>());
     let common = each.reduce(|mut common, own| {
@@ -42,7 +42,7 @@ pub(super) fn of_pods<'a>(
     });
     let mut common = common.unwrap_or_default();
     common.retain(|flag, value| {
-        let is_added = !told.contains_key(*flag) && !kubeadms(program).contains(flag);
+        let is_added = !configured.contains_key(*flag) && !kubeadms(program).contains(flag);
         is_added && is_amount(value) && !is_place(flag)
     });
     common
@@ -75,17 +75,11 @@ fn is_place(flag: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn pod(flags: &[&str]) -> Value {
-        json!({
-            "metadata": { "labels": { "component": "etcd" } },
-            "spec": { "containers": [{ "command": flags }] },
-        })
-    }
+    use crate::recorded::static_pod;
 
     #[test]
     fn a_number_or_a_time_that_was_added_tunes() {
-        let told = Map::from_iter([("max-wals".to_owned(), json!("5"))]);
+        let configured = Map::from_iter([("max-wals".to_owned(), json!("5"))]);
         for (flag, tunes) in [
             ("--election-timeout=2500", true),
             ("--grpc-keepalive-interval=1m30s", true),
@@ -100,16 +94,20 @@ mod tests {
             ("--secure-port=10258", false),
             ("--node-cidr-mask-size=26", false),
         ] {
-            let pods = [pod(&[flag])];
-            assert_eq!(!of_pods(&pods, "etcd", &told).is_empty(), tunes, "{flag}");
+            let pods = [static_pod("etcd", &[flag])];
+            assert_eq!(
+                !of_pods(&pods, "etcd", &configured).is_empty(),
+                tunes,
+                "{flag}"
+            );
         }
     }
 
     #[test]
     fn what_pods_differ_in_is_left_out() {
         let pods = [
-            pod(&["--a=1", "--b=1", "--c=1", "--d=1", "--d=2"]),
-            pod(&["--a=1", "--b=2", "--d=2", "--e=1"]),
+            static_pod("etcd", &["--a=1", "--b=1", "--c=1", "--d=1", "--d=2"]),
+            static_pod("etcd", &["--a=1", "--b=2", "--d=2", "--e=1"]),
         ];
         let found = of_pods(&pods, "etcd", &Map::new());
         assert_eq!(found, [("a", "1"), ("d", "2")].into());

@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use regent_model::config::Endpoint;
+use regent_clients::kubernetes::KubeadmSettings;
+use regent_model::config::{Endpoint, MachineSpec};
+use regent_model::name::NodeName;
 
 use super::*;
 use crate::recorded::{kubespray, planned, read, tutorial, with_a_second};
@@ -11,11 +13,7 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     let text = tutorial().file();
     let spec = read(&text);
     assert_eq!(spec.name.as_str(), "kubernetes");
-    let adopted = |all: &BTreeMap<
-        regent_model::name::NodeName,
-        regent_model::config::MachineSpec,
-    >|
-     -> Vec<String> {
+    let adopted = |all: &BTreeMap<NodeName, MachineSpec>| -> Vec<String> {
         let all = all.iter();
         all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
             .collect()
@@ -32,11 +30,8 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     assert!(text.contains("kube-flannel/kube-flannel-ds"), "{text}");
     // The plan's kubeadm settings equal the cluster's.
     let plan = planned(&text);
-    let told = regent_clients::kubernetes::KubeadmSettings::of(&plan).unwrap();
-    assert_eq!(
-        regent_clients::kubernetes::KubeadmSettings::read(&tutorial().configuration),
-        told
-    );
+    let settings = KubeadmSettings::of(&plan).unwrap();
+    assert_eq!(KubeadmSettings::read(&tutorial().configuration), settings);
 }
 
 /// Text from the cluster cannot add keys to the file.

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use camino::Utf8Path;
 use ipnet::Ipv4Net;
 use regent_model::config::{Destination, KubernetesVersion, MachineAddress, SshSpec};
+use regent_model::event::abridged;
 use serde_json::{Value, json};
 
 use super::draft::place;
@@ -66,17 +67,17 @@ impl<'i> Nodes<'i> {
                 .filter(move |(group, _)| role_of(group) == Some(role));
             groups.flat_map(|(_, hosts)| hosts)
         };
-        let mut seen = BTreeSet::new();
+        let mut taken = BTreeSet::new();
         let mut names: Vec<_> = with_role("controlPlane")
-            .filter(|it| seen.insert(*it))
+            .filter(|it| taken.insert(*it))
             .collect();
         let control_plane = names.len();
         // Kubespray removes the taint of a control-plane node that is in this group too.
         let mut runs_pods = inventory
             .groups()
             .filter(|(group, _)| ["kube_node", "kube-node"].contains(group));
-        let schedulable = runs_pods.any(|(_, hosts)| hosts.iter().any(|it| seen.contains(it)));
-        names.extend(with_role("workers").filter(|it| seen.insert(*it)));
+        let schedulable = runs_pods.any(|(_, hosts)| hosts.iter().any(|it| taken.contains(it)));
+        names.extend(with_role("workers").filter(|it| taken.insert(*it)));
         let host = |name: &String| {
             let login = inventory.destination_of(name, inventory.variables(name))?;
             let address =
@@ -257,12 +258,9 @@ fn convert_variables(draft: &mut Draft, mut variables: Value) {
             ("container_manager", "containerd"),
         ],
     );
-    for name in take_list(&mut variables, "supplementary_addresses_in_ssl_keys") {
-        draft.push(
-            "supplementary_addresses_in_ssl_keys",
-            "network.extraSans",
-            name,
-        );
+    let setting = "supplementary_addresses_in_ssl_keys";
+    for name in take_list(&mut variables, setting) {
+        draft.push(setting, "network.extraSans", name);
     }
     let mut variable = |name: &'static str| {
         let value = take(&mut variables, name);
@@ -293,16 +291,9 @@ fn convert_variables(draft: &mut Draft, mut variables: Value) {
     };
     let rest = variables.as_object().into_iter().flatten();
     let rest = rest.filter(|(name, value)| !is_read(name) && !is_blank(value));
-    let rest: Vec<_> = rest.map(|(name, _)| name.as_str()).collect();
+    let rest: Vec<_> = rest.map(|(name, _)| name.clone()).collect();
     if !rest.is_empty() {
-        let (named, more) = rest.split_at(rest.len().min(NAMED_VARIABLES));
-        let more = match more.len() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        draft.omit(
-            &format!("{}{more}", named.join(", ")),
-            "regent does not read these variables",
-        );
+        let names = abridged(&rest, NAMED_VARIABLES);
+        draft.omit(&names, "regent does not read these variables");
     }
 }

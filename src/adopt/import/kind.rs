@@ -180,26 +180,18 @@ impl Node {
                 value.into(),
             );
         }
-        for (index, mount) in take_list(&mut self.input, "extraMounts")
-            .into_iter()
-            .enumerate()
-        {
-            self.mount(
-                draft,
-                &format!("{}.extraMounts[{index}]", self.setting),
-                mount,
-            );
+        for (setting, mount) in self.take_items("extraMounts") {
+            self.mount(draft, &setting, mount);
         }
-        for (index, mapping) in take_list(&mut self.input, "extraPortMappings")
-            .into_iter()
-            .enumerate()
-        {
-            port(
-                draft,
-                &format!("{}.extraPortMappings[{index}]", self.setting),
-                mapping,
-            );
+        for (setting, mapping) in self.take_items("extraPortMappings") {
+            port(draft, &setting, mapping);
         }
+    }
+
+    /// Removes the items of a list, and returns each with its place in the input.
+    fn take_items(&mut self, key: &str) -> Vec<(String, Value)> {
+        let settings = (0..).map(|index| format!("{}.{key}[{index}]", self.setting));
+        settings.zip(take_list(&mut self.input, key)).collect()
     }
 
     /// The tag of `kindest/node` is the Kubernetes version. All of a lab's nodes have the first node's.

@@ -24,10 +24,10 @@ fn is_read_only(cluster: &Cluster, cause: &str) -> bool {
     cluster.ruled_out().len() == CHANGES.len() + 1 && limits.any(|it| it.cause.contains(cause))
 }
 
-/// Plain `kubeadm init` installs the newest patch release, which regent need not know. Kubelets may be three minor
+/// PATCH: plain `kubeadm init` installs the newest patch release, which regent need not know. Kubelets may be three minor
 /// versions older than the API server.
 #[test]
-fn case_patch() {
+fn any_patch_release_is_adopted() {
     for version in ["v1.37.3", "v1.34.0", "v1.31.4", "v1.32.11"] {
         let mut cluster = at(version);
         cluster.nodes[1]["status"]["nodeInfo"]["kubeletVersion"] = json!("v1.31.0");
@@ -75,8 +75,9 @@ fn a_version_without_same_node_dns_gets_a_budget_that_it_can_meet() {
     assert!(!at("v1.34.3").file().contains("budgets"));
 }
 
+/// RESTATED-FLAGS
 #[test]
-fn case_restated_flags() {
+fn restated_flags_rule_out_nothing() {
     let mut cluster = tutorial();
     let configuration = &mut cluster.configuration;
     configuration["apiServer"]["extraArgs"] = flags(&[
