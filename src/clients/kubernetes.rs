@@ -23,6 +23,7 @@ mod pages;
 mod peers;
 mod pinned_clients;
 mod placement;
+mod pod;
 mod removed;
 mod retry;
 mod schedulable;
@@ -41,8 +42,8 @@ pub use endpoint::is_loopback;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};
 pub use error::KubernetesError;
-use error::failed;
 pub use error::server_message;
+use error::{failed, if_found};
 pub use eviction::VERIFICATION;
 pub use eviction::{Fate, HostedPod, Leaving};
 use expiry::Expiry;
@@ -68,9 +69,10 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use camino::Utf8Path;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
-use kube::api::{Api, DeleteParams, ListParams, LogParams, Patch, PatchParams, Resource};
+use kube::api::{Api, DeleteParams, LogParams, Patch, PatchParams, Resource};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use regent_model::node_time;
@@ -86,6 +88,9 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// How many requests of one client may be queued, as in kube's default client.
 const QUEUE: usize = 1024;
 
+/// The namespace of kubeadm's objects.
+const SYSTEM: &str = "kube-system";
+
 /// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
 #[derive(Clone)]
 pub struct Kubernetes(kube::Client);
@@ -93,7 +98,7 @@ pub struct Kubernetes(kube::Client);
 impl Kubernetes {
     /// Makes a client from the kubeconfig at `path`; connects on first use.
     pub async fn connect(path: &Utf8Path) -> Result<Self, KubernetesError> {
-        Self::connected(path, true, None).await
+        Self::connected(path, true, None, ANSWER).await
     }
 
     /// Makes a client of one API server, bypassing the load balancer.
@@ -101,41 +106,48 @@ impl Kubernetes {
         path: &Utf8Path,
         server: SocketAddrV4,
     ) -> Result<Self, KubernetesError> {
-        Self::connected(path, true, Some((server, None))).await
+        Self::connected(path, true, Some((server, None)), ANSWER).await
     }
 
     /// Makes a client that uses a plan's endpoint instead of the kubeconfig's server.
     pub async fn connect_through(path: &Utf8Path, plan: &Plan) -> Result<Self, KubernetesError> {
         let server = (plan.endpoint(), plan.called_host());
-        Self::connected(path, true, Some(server)).await
+        Self::connected(path, true, Some(server), ANSWER).await
     }
 
     /// Makes a client that does not retry, so that the caller sees a 429 for a blocked eviction.
     pub async fn connect_to_evict(path: &Utf8Path) -> Result<Self, KubernetesError> {
-        Self::connected(path, false, None).await
+        Self::connected(path, false, None, ANSWER).await
     }
 
     /// The API server's metrics, in the Prometheus text format.
     async fn metrics(&self) -> Result<String, KubernetesError> {
-        let what = failed("return its metrics");
-        let request = http_get("/metrics").map_err(|error| what(kube::Error::HttpError(error)))?;
-        self.0.request_text(request).await.map_err(what)
+        let text = self.text("/metrics").await;
+        text.map_err(failed("return its metrics"))
+    }
+
+    async fn text(&self, path: &str) -> kube::Result<String> {
+        self.0.request_text(http_get(path)?).await
+    }
+
+    fn api<K>(&self, namespace: &str) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(self.0.clone(), namespace)
+    }
+
+    async fn node(&self, name: &str) -> Result<Option<Node>, KubernetesError> {
+        let node = Api::all(self.client()).get_opt(name).await;
+        node.map_err(failed("return a Node"))
     }
 
     fn client(&self) -> kube::Client {
         self.0.clone()
     }
 
-    async fn connected(
-        path: &Utf8Path,
-        again: bool,
-        server: Option<(SocketAddrV4, Option<&str>)>,
-    ) -> Result<Self, KubernetesError> {
-        Self::connected_within(path, again, server, ANSWER).await
-    }
-
     /// Makes a client that waits for up to `answer` for each response.
-    async fn connected_within(
+    async fn connected(
         path: &Utf8Path,
         again: bool,
         server: Option<(SocketAddrV4, Option<&str>)>,
@@ -187,25 +199,21 @@ impl Kubernetes {
 
     /// Lists the nodes.
     pub async fn nodes(&self) -> Result<Vec<NodeStatus>, KubernetesError> {
-        let list = self
-            .list::<Node>(Api::all(self.0.clone()), "", "list the nodes")
-            .await?;
+        let api: Api<Node> = Api::all(self.client());
+        let list = self.list(api, "", "list the nodes").await?;
         Ok(list.into_iter().map(NodeStatus::of).collect())
     }
 
     /// Returns the rollout of the CoreDNS Deployment, or none if it does not exist.
     pub async fn dns(&self) -> Result<Option<Rollout>, KubernetesError> {
-        let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
-        let found = api
-            .get_opt("coredns")
-            .await
-            .map_err(failed("return a Deployment"))?;
+        let found = self.api::<Deployment>(SYSTEM).get_opt("coredns").await;
+        let found = found.map_err(failed("return a Deployment"))?;
         Ok(found.map(Rollout::of))
     }
 
     /// Lists CoreDNS's pods.
     pub async fn dns_pods(&self) -> Result<Vec<PodStatus>, KubernetesError> {
-        self.pods("kube-system", "k8s-app=kube-dns").await
+        self.pods(SYSTEM, "k8s-app=kube-dns").await
     }
 
     /// Lists the pods of a namespace that match a label selector.
@@ -214,13 +222,7 @@ impl Kubernetes {
         namespace: &str,
         labels: &str,
     ) -> Result<Vec<PodStatus>, KubernetesError> {
-        let pods = self
-            .list::<Pod>(
-                Api::namespaced(self.0.clone(), namespace),
-                labels,
-                "list pods",
-            )
-            .await?;
+        let pods = self.list(self.api(namespace), labels, "list pods").await?;
         Ok(pods.into_iter().map(PodStatus::of).collect())
     }
 
@@ -231,12 +233,11 @@ impl Kubernetes {
         pod: &str,
         seconds: i64,
     ) -> Result<String, KubernetesError> {
-        let api: Api<Pod> = Api::namespaced(self.0.clone(), namespace);
         let recent = LogParams {
             since_seconds: Some(seconds),
             ..LogParams::default()
         };
-        let log = api.logs(pod, &recent).await;
+        let log = self.api::<Pod>(namespace).logs(pod, &recent).await;
         log.map_err(failed("return a pod's log"))
     }
 
@@ -245,7 +246,7 @@ impl Kubernetes {
         &self,
         component: &str,
     ) -> Result<BTreeMap<String, Vec<String>>, KubernetesError> {
-        let api: Api<Pod> = Api::namespaced(self.0.clone(), "kube-system");
+        let api: Api<Pod> = self.api(SYSTEM);
         let labels = format!("component={component}");
         let pods = self.list(api, &labels, "list pods").await?;
         let flags = pods.into_iter().filter_map(|pod| {
@@ -260,21 +261,15 @@ impl Kubernetes {
     /// Deletes a Node. Does nothing where there is none.
     pub async fn delete_node(&self, name: &str) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
-        match api.delete(name, &DeleteParams::default()).await {
-            Ok(_) => Ok(()),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(failed("delete a Node")(error)),
-        }
+        let deleted = if_found(api.delete(name, &DeleteParams::default()).await);
+        deleted.map(drop).map_err(failed("delete a Node"))
     }
 
     /// Returns the finalizers that keep a deleted Node from disappearing.
     pub async fn holds_node(&self, name: &str) -> Result<Vec<String>, KubernetesError> {
-        let api: Api<Node> = Api::all(self.0.clone());
-        let node = api.get_opt(name).await.map_err(failed("return a Node"))?;
-        let deleted = node.filter(|node| node.metadata.deletion_timestamp.is_some());
-        Ok(deleted
-            .and_then(|node| node.metadata.finalizers)
-            .unwrap_or_default())
+        let metadata = self.node(name).await?.map(|node| node.metadata);
+        let deleted = metadata.filter(|it| it.deletion_timestamp.is_some());
+        Ok(deleted.and_then(|it| it.finalizers).unwrap_or_default())
     }
 
     /// Returns one value of a ConfigMap; none if either does not exist.
@@ -284,14 +279,9 @@ impl Kubernetes {
         name: &str,
         key: &str,
     ) -> Result<Option<String>, KubernetesError> {
-        let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), namespace);
-        let map = api
-            .get_opt(name)
-            .await
-            .map_err(failed("return a ConfigMap"))?;
-        Ok(map
-            .and_then(|map| map.data)
-            .and_then(|mut data| data.remove(key)))
+        let map = self.api::<ConfigMap>(namespace).get_opt(name).await;
+        let map = map.map_err(failed("return a ConfigMap"))?;
+        Ok(map.and_then(|map| map.data?.remove(key)))
     }
 
     /// Sets one value of a ConfigMap, making it where it does not exist.
@@ -302,51 +292,18 @@ impl Kubernetes {
         key: &str,
         value: &str,
     ) -> Result<(), KubernetesError> {
-        let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), namespace);
+        let api: Api<ConfigMap> = self.api(namespace);
         let map = serde_json::json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { key: value },
         });
-        let patched = api
-            .patch(
-                name,
-                &PatchParams::apply("regent").force(),
-                &Patch::Apply(map),
-            )
-            .await;
+        let forced = PatchParams::apply("regent").force();
+        let patched = api.patch(name, &forced, &Patch::Apply(map)).await;
         patched.map(drop).map_err(failed("update a ConfigMap"))
     }
 
     /// Whether the API server that answers says it is ready (`/readyz`).
     pub async fn ready(&self) -> bool {
-        let Ok(request) = http_get("/readyz") else {
-            return false;
-        };
-        self.0
-            .request_text(request)
-            .await
-            .is_ok_and(|text| text == "ok")
-    }
-
-    /// Lists the objects that match a label selector, in pages.
-    async fn list<K>(
-        &self,
-        api: Api<K>,
-        labels: &str,
-        what: &'static str,
-    ) -> Result<Vec<K>, KubernetesError>
-    where
-        K: Resource + Clone + std::fmt::Debug + serde::de::DeserializeOwned,
-    {
-        let mut params = ListParams::default().labels(labels).limit(pages::PAGE);
-        let mut all = Vec::new();
-        loop {
-            let page = api.list(&params).await.map_err(failed(what))?;
-            all.extend(page.items);
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                return Ok(all);
-            }
-        }
+        self.text("/readyz").await.is_ok_and(|text| text == "ok")
     }
 }
 
@@ -356,6 +313,7 @@ impl std::fmt::Debug for Kubernetes {
     }
 }
 
-fn http_get(path: &str) -> Result<hyper::Request<Vec<u8>>, hyper::http::Error> {
-    hyper::Request::get(path).body(Vec::new())
+fn http_get(path: &str) -> kube::Result<hyper::Request<Vec<u8>>> {
+    let request = hyper::Request::get(path).body(Vec::new());
+    request.map_err(kube::Error::HttpError)
 }

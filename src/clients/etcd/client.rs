@@ -255,7 +255,7 @@ impl Client {
             Err(EtcdError::Refused { message, .. }) if message.contains("has been compacted") => {
                 Ok(())
             }
-            told => told,
+            result => result,
         }
     }
 

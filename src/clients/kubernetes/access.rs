@@ -40,12 +40,9 @@ impl Access<'_> {
         }
         let user = &config.auth_info;
         let certified = user.client_certificate.is_some() || user.client_certificate_data.is_some();
-        let told = [
-            user.token.is_some(),
-            user.token_file.is_some(),
-            user.username.is_some(),
-        ];
-        if !certified && told.contains(&true) {
+        let has_login =
+            user.token.is_some() || user.token_file.is_some() || user.username.is_some();
+        if !certified && has_login {
             return Err(KubernetesError::Token);
         }
         Expiry::of(user, false).check()?;
@@ -126,8 +123,8 @@ pub(super) async fn loaded(
     config.proxy_url = config.proxy_url.filter(|url| url != NO_PROXY);
     // A credential plugin may be given the cluster's settings too.
     let exec = config.auth_info.exec.as_mut();
-    if let Some(told) = exec.and_then(|exec| exec.cluster.as_mut()) {
-        told.proxy_url = told.proxy_url.take().filter(|url| url != NO_PROXY);
+    if let Some(for_plugin) = exec.and_then(|exec| exec.cluster.as_mut()) {
+        for_plugin.proxy_url = for_plugin.proxy_url.take().filter(|url| url != NO_PROXY);
     }
     Ok(config)
 }
@@ -154,8 +151,8 @@ users: [{{name: one, user: {{exec: {{command: login, provideClusterInfo: true}}}
             let config = loaded(file, &KubeConfigOptions::default()).await.unwrap();
             let taken = config.proxy_url.map(|url| url.to_string());
             assert_eq!(taken.as_deref(), proxy, "{named}");
-            let told = config.auth_info.exec.unwrap().cluster.unwrap().proxy_url;
-            assert_eq!(told.is_some(), proxy.is_some(), "{named}");
+            let for_plugin = config.auth_info.exec.unwrap().cluster.unwrap().proxy_url;
+            assert_eq!(for_plugin.is_some(), proxy.is_some(), "{named}");
         }
     }
 
@@ -177,16 +174,15 @@ users: [{name: one, user: {}}]
         assert!(refused.contains("the proxy proxy,"), "{refused}");
     }
 
-    /// Runs the proxy test in a child process, so that its environment does not affect other tests.
+    /// PROXY. Runs the proxy test in a child process, so that its environment does not affect other tests.
     #[test]
-    fn case_proxy_of_the_environment() {
+    fn the_proxy_of_the_environment_is_ignored() {
         let test = "kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";
         for proxy in ["http://proxy:3128", r"http://CORP\ada:pw@proxy:3128"] {
             let mut again = std::process::Command::new(std::env::current_exe().unwrap());
             again.args(["--exact", test]).env("HTTPS_PROXY", proxy);
-            let told = again.output().unwrap();
-            let said = String::from_utf8(told.stdout).unwrap();
-            assert!(said.contains("1 passed"), "{proxy}: {said}");
+            let stdout = String::from_utf8(again.output().unwrap().stdout).unwrap();
+            assert!(stdout.contains("1 passed"), "{proxy}: {stdout}");
         }
     }
 }

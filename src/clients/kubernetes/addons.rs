@@ -6,19 +6,19 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use kube::api::{Api, ListParams, Patch, PatchParams, Resource};
 use serde_json::Value;
 
-use super::{Kubernetes, KubernetesError, Rollout, configuration, failed};
+use super::{Kubernetes, KubernetesError, Rollout, SYSTEM, configuration, failed};
 
 impl Kubernetes {
     /// True if kube-proxy uses nftables, as in regent's clusters, or has no configuration.
     pub async fn proxies_by_nftables(&self) -> Result<bool, KubernetesError> {
-        let config = self.config_value("kube-system", "kube-proxy", "config.conf");
+        let config = self.config_value(SYSTEM, "kube-proxy", "config.conf");
         Ok(config.await?.as_deref().is_none_or(by_nftables))
     }
 
     /// True if a horizontal or a cluster-proportional autoscaler scales this Deployment in `kube-system`.
     pub async fn is_autoscaled(&self, name: &str) -> Result<bool, KubernetesError> {
-        let horizontal = Api::<HorizontalPodAutoscaler>::namespaced(self.0.clone(), "kube-system");
-        let deployments = Api::<Deployment>::namespaced(self.0.clone(), "kube-system");
+        let horizontal = self.api::<HorizontalPodAutoscaler>(SYSTEM);
+        let deployments = self.api::<Deployment>(SYSTEM);
         let all = ListParams::default();
         let (horizontal, deployments) =
             futures::try_join!(horizontal.list(&all), deployments.list(&all))
@@ -30,10 +30,8 @@ impl Kubernetes {
 
     /// Applies a strategic merge patch to a Deployment in `kube-system`.
     pub async fn patch_deployment(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
-        let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "update a Deployment")
-            .await
-            .map(drop)
+        patched::<Deployment>(self.api(SYSTEM), name, patch, "update a Deployment").await?;
+        Ok(())
     }
 
     /// Patches a DaemonSet in `kube-system`, and returns its rollout.
@@ -42,39 +40,34 @@ impl Kubernetes {
         name: &str,
         patch: Value,
     ) -> Result<Rollout, KubernetesError> {
-        let api: Api<DaemonSet> = Api::namespaced(self.0.clone(), "kube-system");
-        let daemons = patched(&api, name, patch, "update a DaemonSet").await?;
+        let daemons: DaemonSet =
+            patched(self.api(SYSTEM), name, patch, "update a DaemonSet").await?;
         Ok(Rollout::of_daemons(daemons))
     }
 
     /// Whether `kube-system` has this Service.
     #[doc(hidden)]
     pub async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
-        let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
-        let found = api.get_opt(name).await;
+        let found = self.api::<Service>(SYSTEM).get_opt(name).await;
         Ok(found.map_err(failed("return a Service"))?.is_some())
     }
 
     /// Patches a Service in `kube-system`.
     pub async fn patch_service(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
-        let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "update a Service")
-            .await
-            .map(drop)
+        patched::<Service>(self.api(SYSTEM), name, patch, "update a Service").await?;
+        Ok(())
     }
 
     /// Patches a ConfigMap in `kube-system`.
     pub async fn patch_config(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
-        let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "update a ConfigMap")
-            .await
-            .map(drop)
+        patched::<ConfigMap>(self.api(SYSTEM), name, patch, "update a ConfigMap").await?;
+        Ok(())
     }
 
     /// Patches a Node.
     pub async fn patch_node(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
-        patched(&api, name, patch, "update a Node").await.map(drop)
+        patched(api, name, patch, "update a Node").await.map(drop)
     }
 }
 
@@ -82,13 +75,9 @@ impl Kubernetes {
 /// ("Autoscale the DNS Service in a Cluster" in the Kubernetes documentation).
 fn scales(autoscaler: Deployment, name: &str) -> bool {
     let running = autoscaler.spec.filter(|spec| spec.replicas != Some(0));
-    let pod = running
-        .and_then(|spec| spec.template.spec)
-        .unwrap_or_default();
-    let lines = pod
-        .containers
-        .into_iter()
-        .flat_map(|one| [one.command, one.args]);
+    let pod = running.and_then(|spec| spec.template.spec);
+    let containers = pod.into_iter().flat_map(|pod| pod.containers);
+    let lines = containers.flat_map(|one| [one.command, one.args]);
     let target = format!("deployment/{name}");
     let mut words = lines.flatten().flatten();
     words.any(|word| {
@@ -103,7 +92,7 @@ fn by_nftables(config: &str) -> bool {
 }
 
 pub(super) async fn patched<K>(
-    api: &Api<K>,
+    api: Api<K>,
     name: &str,
     patch: Value,
     what: &'static str,

@@ -233,7 +233,7 @@ impl Kubernetes {
         writes: &[DryRun],
     ) -> Result<Vec<Rejection>, KubernetesError> {
         // No retries: 429 is an answer here.
-        let client = Self::connected_within(kubeconfig, false, None, WEBHOOK_TIMEOUT).await?;
+        let client = Self::connected(kubeconfig, false, None, WEBHOOK_TIMEOUT).await?;
         let answers: Vec<_> = writes.iter().map(|write| client.dry_run(write)).collect();
         let answers = stream::iter(answers).buffered(CONCURRENCY);
         let answers: Vec<_> = answers.try_collect().await?;
@@ -257,7 +257,7 @@ impl Kubernetes {
         struct Named {
             metadata: ObjectMeta,
         }
-        let secrets = self.list_in_pages::<Named>("/api/v1/secrets", "list Secrets");
+        let secrets = self.list_all::<Named>("/api/v1/secrets", "list Secrets");
         let secrets = secrets.await?.into_iter();
         let one_each: BTreeMap<_, _> = secrets
             .filter_map(|Named { metadata }| metadata.namespace.zip(metadata.name))

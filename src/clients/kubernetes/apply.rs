@@ -6,19 +6,16 @@ use kube::core::GroupVersionKind;
 use kube::discovery::ApiResource;
 use serde_json::{Value, json};
 
-use super::{Kubernetes, KubernetesError, failed};
+use super::{Kubernetes, KubernetesError, failed, if_found};
 
 impl Kubernetes {
     /// Returns the stored object with the kind, namespace and name of this one, if there is one.
     #[doc(hidden)]
     pub async fn stored(&self, object: &Value) -> Result<Option<Value>, KubernetesError> {
         let (api, name) = self.api_of(object);
-        match api.get(name).await {
-            Ok(found) => Ok(Some(json!(found))),
-            // The answer is the same if the kind does not exist.
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(failed("return an object")(error)),
-        }
+        // The answer is the same if the kind does not exist.
+        let found = if_found(api.get(name).await).map_err(failed("return an object"))?;
+        Ok(found.map(|found| json!(found)))
     }
 
     /// Creates or updates an object by server-side apply.
@@ -34,11 +31,8 @@ impl Kubernetes {
     #[doc(hidden)]
     pub async fn delete_object(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
-        match api.delete(name, &DeleteParams::background()).await {
-            Ok(_) => Ok(()),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(failed("delete an object")(error)),
-        }
+        let deleted = if_found(api.delete(name, &DeleteParams::background()).await);
+        deleted.map(drop).map_err(failed("delete an object"))
     }
 
     fn api_of<'o>(&self, object: &'o Value) -> (Api<DynamicObject>, &'o str) {
@@ -60,11 +54,8 @@ impl KubernetesError {
     /// control plane is busy.
     #[doc(hidden)]
     pub fn may_pass(&self) -> bool {
-        let Self::Request { source, .. } = self else {
-            return false;
-        };
-        match &**source {
-            kube::Error::Api(status) => {
+        match self.of_request() {
+            Some(kube::Error::Api(status)) => {
                 matches!(status.code, 404 | 405 | 409 | 429 | 500..)
                     || status.message.contains("terminat")
             }

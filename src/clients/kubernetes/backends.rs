@@ -29,7 +29,7 @@ impl Kubernetes {
     ) -> Result<Backends, KubernetesError> {
         let (namespace, name) = service.split_once('/').unwrap_or(("default", service));
         let missing = |why: &str| Ok(Backends::Missing(format!("Service {service} {why}")));
-        let api: Api<Service> = Api::namespaced(self.client(), namespace);
+        let api: Api<Service> = self.api(namespace);
         let found = api.get_opt(name).await.map_err(failed("read a Service"))?;
         let Some(spec) = found.and_then(|found| found.spec) else {
             return missing("does not exist");
@@ -45,7 +45,7 @@ impl Kubernetes {
         if let Some(address) = addresses.find_map(|it| socket(it, port.port)) {
             return Ok(Backends::ClusterIp(address));
         }
-        let api: Api<EndpointSlice> = Api::namespaced(self.client(), namespace);
+        let api: Api<EndpointSlice> = self.api(namespace);
         let selector = format!("kubernetes.io/service-name={name}");
         let slices = self.list(api, &selector, "list EndpointSlices").await?;
         let ready: Vec<_> = slices.iter().flat_map(|it| ready(it, port)).collect();

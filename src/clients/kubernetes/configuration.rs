@@ -13,7 +13,7 @@ use regent_model::plan::render::kubeadm::configuration;
 use regent_model::plan::{Plan, is_kubeadms, is_written};
 use serde_json::{Value, json};
 
-use super::{Kubernetes, KubernetesError};
+use super::{Kubernetes, KubernetesError, SYSTEM};
 
 pub(super) const MAP: &str = "kubeadm-config";
 pub(super) const KEY: &str = "ClusterConfiguration";
@@ -63,18 +63,18 @@ impl KubeadmSettings {
 
     fn planned(plan: &Plan, places: &[&'static str]) -> Result<Self, yaml::Error> {
         let configuration = parsed(&configuration(plan)?);
-        let said = configuration.map(|configuration| Self::said(&configuration, places));
-        Ok(said.unwrap_or_default())
+        let settings = configuration.map(|configuration| Self::extract(&configuration, places));
+        Ok(settings.unwrap_or_default())
     }
 
     /// Reads it from a `ClusterConfiguration`.
     #[doc(hidden)]
     pub fn read(configuration: &Value) -> Self {
-        Self::said(configuration, &MANAGED_KEYS)
+        Self::extract(configuration, &MANAGED_KEYS)
     }
 
-    fn said(configuration: &Value, places: &[&'static str]) -> Self {
-        let said = places.iter().map(|place| {
+    fn extract(configuration: &Value, places: &[&'static str]) -> Self {
+        let settings = places.iter().map(|place| {
             let mut value = configuration.pointer(place).cloned();
             if place.ends_with("/extraArgs") {
                 value = value.map(|flags| owners::flag_list(&flags).into());
@@ -89,10 +89,10 @@ impl KubeadmSettings {
                 // Flags are the same in any order.
                 all.sort_by_key(|one| one["name"].as_str().map(str::to_owned));
             }
-            let says = |value: &Value| !value.is_null() && *value != json!([]);
-            (*place, value.filter(says))
+            let is_set = |value: &Value| !value.is_null() && *value != json!([]);
+            (*place, value.filter(is_set))
         });
-        Self(said.collect())
+        Self(settings.collect())
     }
 
     /// The Kubernetes version that joining nodes must have.
@@ -227,18 +227,13 @@ impl Kubernetes {
     /// # Errors
     /// When the API does not answer.
     pub async fn read_by_servers(&self) -> Result<Vec<String>, KubernetesError> {
-        let text = self.config_value("kube-system", MAP, KEY).await?;
-        let configuration = text.as_deref().and_then(parsed);
-        Ok(configuration
-            .as_ref()
-            .map(read_by_servers)
-            .unwrap_or_default())
+        Ok(read_by_servers(&self.cluster_configuration().await?))
     }
 
     /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
     #[doc(hidden)]
     pub async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
-        let text = self.config_value("kube-system", MAP, KEY).await?;
+        let text = self.config_value(SYSTEM, MAP, KEY).await?;
         Ok(text.as_deref().and_then(parsed).unwrap_or_default())
     }
 
@@ -247,15 +242,19 @@ impl Kubernetes {
     ///
     /// # Errors
     /// When the API does not answer.
-    pub async fn tell(&self, told: &KubeadmSettings, plan: &Plan) -> Result<(), KubernetesError> {
-        let text = self.config_value("kube-system", MAP, KEY).await?;
+    pub async fn tell(
+        &self,
+        settings: &KubeadmSettings,
+        plan: &Plan,
+    ) -> Result<(), KubernetesError> {
+        let text = self.config_value(SYSTEM, MAP, KEY).await?;
         let planned = || parsed(&configuration(plan).ok()?);
         let Some(mut configuration) = text.as_deref().and_then(parsed).or_else(planned) else {
             return Ok(());
         };
         let stored = KubeadmSettings::read(&configuration);
-        let told = told.clone().with_owners(&stored, plan);
-        told.put_into(&mut configuration);
+        let settings = settings.clone().with_owners(&stored, plan);
+        settings.put_into(&mut configuration);
         let Ok(text) = yaml::to_string(&configuration) else {
             return Ok(());
         };
@@ -271,23 +270,7 @@ mod tests {
     use super::*;
 
     /// As kubeadm 1.35 keeps it.
-    const KEPT: &str = "apiServer:
-  certSANs: [localhost]
-  extraArgs:
-  - name: v
-    value: \"2\"
-apiVersion: kubeadm.k8s.io/v1beta4
-clusterName: demo
-controlPlaneEndpoint: 198.18.0.10:6443
-controllerManager: {}
-dns: {}
-etcd:
-  local:
-    dataDir: /var/lib/etcd
-kind: ClusterConfiguration
-kubernetesVersion: v1.34.4
-proxy: {}
-";
+    const KEPT: &str = include_str!("fixtures/cluster-configuration.yaml");
 
     #[test]
     fn read_only_extra_volumes_are_needed() {
@@ -308,13 +291,13 @@ proxy: {}
             let flags = &mut spec.kubeadm.extra_args;
             (flags.scheduler, flags.etcd) = (flag(), flag());
         });
-        let told = KubeadmSettings::of(&plan).unwrap();
+        let settings = KubeadmSettings::of(&plan).unwrap();
         let read = |text: &str| Some(KubeadmSettings::read(&parsed(text)?));
-        assert_ne!(read(KEPT), Some(told.clone()));
+        assert_ne!(read(KEPT), Some(settings.clone()));
         let mut configuration = parsed(KEPT).unwrap();
-        told.put_into(&mut configuration);
+        settings.put_into(&mut configuration);
         let text = yaml::to_string(&configuration).unwrap();
-        assert_eq!(read(&text), Some(told));
+        assert_eq!(read(&text), Some(settings));
         assert_eq!(configuration["etcd"]["local"]["dataDir"], "/var/lib/etcd");
         assert_eq!(configuration["scheduler"]["extraArgs"][0]["value"], "4");
         // A setting that `cluster.yaml` no longer has is removed.
@@ -341,18 +324,7 @@ proxy: {}
     /// Few guides set `readOnly`, and a joining API server does not start without its policy.
     #[test]
     fn writable_volume_needs_only_files_named_by_flags() {
-        let text = "apiServer:
-  extraArgs:
-  - {name: audit-policy-file, value: /audit/policy.yaml}
-  - {name: audit-log-path, value: /audit/log}
-  - {name: admission-control-config-file, value: /admission/all.yaml}
-  - {name: oidc-ca-file, value: /oidc.crt}
-  - {name: tls-cert-file, value: /etc/kubernetes/pki/apiserver.crt}
-  extraVolumes:
-  - {hostPath: /srv/audit, mountPath: /audit/}
-  - {hostPath: /srv/oidc.crt, mountPath: /oidc.crt}
-  - {hostPath: /etc/kubernetes, mountPath: /etc/kubernetes, readOnly: true}
-  - {hostPath: /srv/admission, mountPath: /admission}";
+        let text = include_str!("fixtures/writable-volumes.yaml");
         let read = read_by_servers(&parsed(text).unwrap());
         assert_eq!(
             read,

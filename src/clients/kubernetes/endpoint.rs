@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::addons::patched;
 use super::kubeconfig::{parse, plain};
-use super::{KubeadmSettings, Kubernetes, KubernetesError, configuration, failed};
+use super::{KubeadmSettings, Kubernetes, KubernetesError, SYSTEM, configuration, failed};
 
 /// The state of the objects that `kubeadm init` creates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -135,12 +135,12 @@ const DISCOVERY: &str = "cluster-info";
 impl Kubernetes {
     /// Reads the objects that `kubeadm init` creates.
     pub async fn founded(&self) -> Result<Founded, KubernetesError> {
-        let maps = |namespace| Api::<ConfigMap>::namespaced(self.client(), namespace);
+        let maps = |namespace| self.api::<ConfigMap>(namespace);
         let error = failed("return kubeadm's objects");
-        let deployments: Api<Deployment> = Api::namespaced(self.client(), "kube-system");
-        let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
-        let services: Api<Service> = Api::namespaced(self.client(), "kube-system");
-        let (system, public) = (maps("kube-system"), maps("kube-public"));
+        let deployments: Api<Deployment> = self.api(SYSTEM);
+        let daemons: Api<DaemonSet> = self.api(SYSTEM);
+        let services: Api<Service> = self.api(SYSTEM);
+        let (system, public) = (maps(SYSTEM), maps("kube-public"));
         // On two connections, not eight.
         let own = async {
             Ok::<_, kube::Error>((
@@ -174,15 +174,11 @@ impl Kubernetes {
         let kubeadms = config
             .as_ref()
             .and_then(|map| configuration::parsed(value(map, configuration::KEY)?));
-        let templates = [
-            dns.and_then(|dns| dns.spec).map(|spec| spec.template),
-            proxy.and_then(|proxy| proxy.spec).map(|spec| spec.template),
+        let pods = [
+            dns.and_then(|dns| dns.spec?.template.spec),
+            proxy.and_then(|proxy| proxy.spec?.template.spec),
         ];
-        let pods = templates
-            .into_iter()
-            .flatten()
-            .filter_map(|template| template.spec);
-        let containers = pods.flat_map(|pod| pod.containers);
+        let containers = pods.into_iter().flatten().flat_map(|pod| pod.containers);
         let discovery = info.and_then(|map| named_in(value(&map, "kubeconfig")?));
         let endpoint = |kubeadms| configuration::endpoint(kubeadms, discovery.as_deref());
         let configuration = kubeadms.as_ref().and_then(endpoint);
@@ -203,33 +199,20 @@ impl Kubernetes {
     /// Points kube-proxy and joining nodes to `server`. The DaemonSet replaces the running kube-proxy pods node by
     /// node.
     pub async fn point_to(&self, server: &str) -> Result<(), KubernetesError> {
-        self.point("kube-system", PROXY, "kubeconfig.conf", server)
-            .await?;
-        // kube-proxy reads its kubeconfig only at startup.
-        let annotation = json!({ "metadata": { "annotations": { "regent/endpoint": server } } });
-        let template = json!({ "spec": { "template": annotation } });
-        let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
-        let proxy = daemons.get_opt(PROXY).await;
-        if proxy.map_err(failed("return a DaemonSet"))?.is_some() {
-            self.patch_daemons(PROXY, template).await?;
-        }
-        self.point("kube-public", DISCOVERY, "kubeconfig", server)
-            .await
-    }
-
-    /// Rewrites the server of a kubeconfig in a ConfigMap.
-    async fn point(
-        &self,
-        namespace: &str,
-        name: &str,
-        key: &str,
-        server: &str,
-    ) -> Result<(), KubernetesError> {
         let to = |text: &str| {
             let named = named_in(text)?;
             Some(text.replace(&format!("server: {named}"), &format!("server: {server}")))
         };
-        self.rewrite(namespace, name, key, to).await
+        self.rewrite(SYSTEM, PROXY, "kubeconfig.conf", to).await?;
+        // kube-proxy reads its kubeconfig only at startup.
+        let annotation = json!({ "metadata": { "annotations": { "regent/endpoint": server } } });
+        let template = json!({ "spec": { "template": annotation } });
+        let proxy = self.api::<DaemonSet>(SYSTEM).get_opt(PROXY).await;
+        if proxy.map_err(failed("return a DaemonSet"))?.is_some() {
+            self.patch_daemons(PROXY, template).await?;
+        }
+        self.rewrite("kube-public", DISCOVERY, "kubeconfig", to)
+            .await
     }
 
     /// Writes this CA certificate (PEM) into `cluster-info`, so that joining nodes trust it.
@@ -259,15 +242,9 @@ impl Kubernetes {
         let Some(text) = to(&text).filter(|to| *to != text) else {
             return Ok(());
         };
-        let maps: Api<ConfigMap> = Api::namespaced(self.client(), namespace);
-        patched(
-            &maps,
-            name,
-            json!({ "data": { key: text } }),
-            "update a ConfigMap",
-        )
-        .await
-        .map(drop)
+        let patch = json!({ "data": { key: text } });
+        patched::<ConfigMap>(self.api(namespace), name, patch, "update a ConfigMap").await?;
+        Ok(())
     }
 }
 
@@ -349,20 +326,12 @@ mod tests {
     /// A compromised control-plane node must not make `regent up` run a program as root on this machine.
     #[test]
     fn node_kubeconfig_cannot_run_programs_or_read_files() {
-        let text = "apiVersion: v1
-kind: Config
-current-context: one
-contexts: [{name: one, context: {cluster: one, user: one}}]
-clusters: [{name: one, cluster: {server: 'https://10.0.0.1:6443', certificate-authority-data: Y2E=, certificate-authority: /etc/x, \
-                  proxy-url: 'http://x', insecure-skip-tls-verify: true}}]
-users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5, client-key: /etc/x, tokenFile: /etc/x, exec: {command: x}, \
-               auth-provider: {name: gcp, config: {cmd-path: x}}}}]
-";
+        let text = include_str!("fixtures/hostile-kubeconfig.yaml");
         let plan = regent_model::fixture::planned(|_| {});
-        let told = addressed(text, &plan).unwrap();
-        assert!(told.contains("Y2E=") && told.contains("Y3J0") && told.contains("a2V5"));
+        let kept = addressed(text, &plan).unwrap();
+        assert!(kept.contains("Y2E=") && kept.contains("Y3J0") && kept.contains("a2V5"));
         let found = ["/etc/x", "http://x", "insecure", "exec", "auth-provider"];
-        assert!(found.iter().all(|word| !told.contains(word)), "{told}");
+        assert!(found.iter().all(|word| !kept.contains(word)), "{kept}");
         addressed("clusters: [", &plan).unwrap_err();
     }
 

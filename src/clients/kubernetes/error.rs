@@ -121,24 +121,26 @@ impl From<EndpointError> for KubernetesError {
 impl KubernetesError {
     /// Whether no API server answered. A load balancer closes connections until it has seen a healthy server.
     pub fn is_nobody_there(&self) -> bool {
-        match self {
-            Self::Request { source, .. } => {
-                matches!(
-                    &**source,
-                    kube::Error::Service(_) | kube::Error::HyperError(_)
-                )
-            }
-            _ => false,
-        }
+        matches!(
+            self.of_request(),
+            Some(kube::Error::Service(_) | kube::Error::HyperError(_))
+        )
     }
 
     /// Whether the API server authenticated the user and refused the request (403).
     pub fn is_forbidden(&self) -> bool {
+        self.has_status(403)
+    }
+
+    /// Whether the API server answered with this HTTP status.
+    pub(super) fn has_status(&self, code: u16) -> bool {
+        matches!(self.of_request(), Some(kube::Error::Api(status)) if status.code == code)
+    }
+
+    pub(super) fn of_request(&self) -> Option<&kube::Error> {
         match self {
-            Self::Request { source, .. } => {
-                matches!(&**source, kube::Error::Api(status) if status.code == 403)
-            }
-            _ => false,
+            Self::Request { source, .. } => Some(source),
+            _ => None,
         }
     }
 }
@@ -156,16 +158,21 @@ pub(super) fn failed(what: &'static str) -> impl Fn(kube::Error) -> KubernetesEr
     }
 }
 
+/// Turns a 404 into none.
+pub(super) fn if_found<T>(result: kube::Result<T>) -> kube::Result<Option<T>> {
+    match result {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Formats the message of an error response as one bounded line, followed by its status code.
 pub fn server_message(code: u16, message: &str) -> String {
     let mut message = one_line(message);
     if message.is_empty() {
         let status = StatusCode::from_u16(code).ok();
-        message.push_str(
-            status
-                .and_then(|status| status.canonical_reason())
-                .unwrap_or("no message"),
-        );
+        let reason = status.and_then(|status| status.canonical_reason());
+        message.push_str(reason.unwrap_or("no message"));
     }
     match code {
         0 => message,

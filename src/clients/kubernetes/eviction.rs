@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::api::{Api, DeleteParams, EvictParams, ListParams};
+use kube::api::{Api, DeleteParams, EvictParams, ListParams, ResourceExt as _};
 use serde_json::json;
 
-use super::{Kubernetes, KubernetesError, failed};
+use super::pod::{controller, has_finished, is_static, namespace};
+use super::{Kubernetes, KubernetesError, failed, if_found};
 
 /// The annotation of a Node that regent is draining. A manual cordon does not set it, so regent can undo only its own.
 const LEAVING: &str = "regent/leaving";
 
 /// The annotation of a Node that was already cordoned before the drain.
-const CORDONED: &str = "regent/cordoned";
+pub(super) const CORDONED: &str = "regent/cordoned";
 
 /// The prefix of the namespaces of `verify`. Pods that an interrupted run leaves there are disposable.
 pub const VERIFICATION: &str = "regent-verify-";
@@ -102,10 +103,8 @@ impl Kubernetes {
 
     /// Undoes [`leave`](Self::leave). A Node that was cordoned before stays cordoned.
     pub async fn stay(&self, node: &str) -> Result<(), KubernetesError> {
-        let api: Api<Node> = Api::all(self.client());
-        let now = api.get_opt(node).await.map_err(failed("return a Node"))?;
-        let annotations = now.and_then(|now| now.metadata.annotations);
-        let cordoned = annotations.is_some_and(|all| all.contains_key(CORDONED));
+        let now = self.node(node).await?;
+        let cordoned = now.is_some_and(|now| now.annotations().contains_key(CORDONED));
         let patch = json!({
             "metadata": { "annotations": { LEAVING: null, CORDONED: null } },
             "spec": { "unschedulable": cordoned.then_some(true) },
@@ -130,19 +129,16 @@ impl Kubernetes {
         let at_once = DeleteParams::default().grace_period(0);
         let pods = self.hosted(node).await?.into_iter();
         for pod in pods.filter(|pod| pod.fate == Fate::Stays) {
-            let api: Api<Pod> = Api::namespaced(self.client(), &pod.namespace);
-            match api.delete(&pod.name, &at_once).await {
-                Ok(_) => {}
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                Err(error) => return Err(failed("delete a pod of a deleted Node")(error)),
-            }
+            let api: Api<Pod> = self.api(&pod.namespace);
+            let deleted = if_found(api.delete(&pod.name, &at_once).await);
+            deleted.map_err(failed("delete a pod of a deleted Node"))?;
         }
         Ok(())
     }
 
     /// Returns the API server addresses behind the `kubernetes` Service.
     pub async fn servers(&self) -> Result<BTreeSet<String>, KubernetesError> {
-        let api: Api<EndpointSlice> = Api::namespaced(self.client(), "default");
+        let api: Api<EndpointSlice> = self.api("default");
         let slice = api.get_opt("kubernetes").await;
         let slice = slice.map_err(failed("return the endpoints of the Service kubernetes"))?;
         let endpoints = slice.into_iter().flat_map(|slice| slice.endpoints);
@@ -155,7 +151,7 @@ impl Kubernetes {
         namespace: &str,
         pod: &str,
     ) -> Result<Option<String>, KubernetesError> {
-        let api: Api<Pod> = Api::namespaced(self.client(), namespace);
+        let api: Api<Pod> = self.api(namespace);
         match api.evict(pod, &EvictParams::default()).await {
             Ok(_) => Ok(None),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
@@ -170,26 +166,11 @@ impl Kubernetes {
 
 pub(super) fn hosted(pod: &Pod) -> HostedPod {
     let meta = &pod.metadata;
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
-    let ended = matches!(phase, Some("Succeeded" | "Failed"));
-    let mirror = "kubernetes.io/config.mirror";
-    let is_static = meta
-        .annotations
-        .as_ref()
-        .is_some_and(|all| all.contains_key(mirror));
-    let mut owners = meta.owner_references.iter().flatten();
-    let controller = owners.find(|owner| owner.controller == Some(true));
-    let own = meta
-        .namespace
-        .as_deref()
-        .is_some_and(|namespace| namespace.starts_with(VERIFICATION));
-    let label = |name: &str| meta.labels.as_ref()?.get(name);
-    let dns = label("k8s-app").is_some_and(|app| app == "kube-dns");
-    let fate = match controller.map(|owner| owner.kind.as_str()) {
-        _ if ended || is_static || own => Fate::Stays,
+    let own = namespace(pod).starts_with(VERIFICATION);
+    let app = pod.labels().get("k8s-app");
+    let dns = app.is_some_and(|app| app == "kube-dns");
+    let fate = match controller(pod).map(|owner| owner.kind.as_str()) {
+        _ if has_finished(pod) || is_static(pod) || own => Fate::Stays,
         Some("DaemonSet") => Fate::Stays,
         _ if meta.deletion_timestamp.is_some() && dns => Fate::Lingers,
         _ if meta.deletion_timestamp.is_some() => Fate::Leaves,
@@ -218,43 +199,27 @@ mod tests {
 
     #[test]
     fn owner_decides_the_fate_of_a_pod() {
-        let owned = |kind: &str| json!([{ "apiVersion": "v1", "kind": kind, "name": "x", "uid": "1", "controller": true }]);
+        let owned = |kind: &str| {
+            let owner = json!({ "apiVersion": "v1", "kind": kind, "name": "x", "uid": "1", "controller": true });
+            json!({ "ownerReferences": [owner] })
+        };
+        let deleted = |mut meta: Value| {
+            meta["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+            meta
+        };
+        let mirror = json!({ "annotations": { "kubernetes.io/config.mirror": "x" } });
+        let verifier = json!({ "namespace": "regent-verify-1795797999" });
+        let mut dns = owned("ReplicaSet");
+        dns["labels"] = json!({ "k8s-app": "kube-dns" });
         for (meta, phase, wanted) in [
-            (
-                json!({ "ownerReferences": owned("ReplicaSet") }),
-                "Running",
-                Fate::Replaced,
-            ),
-            (
-                json!({ "ownerReferences": owned("DaemonSet") }),
-                "Running",
-                Fate::Stays,
-            ),
-            (
-                json!({ "annotations": { "kubernetes.io/config.mirror": "x" } }),
-                "Running",
-                Fate::Stays,
-            ),
+            (owned("ReplicaSet"), "Running", Fate::Replaced),
+            (owned("DaemonSet"), "Running", Fate::Stays),
+            (mirror, "Running", Fate::Stays),
             (json!({}), "Succeeded", Fate::Stays),
-            (
-                json!({ "namespace": "regent-verify-1795797999" }),
-                "Running",
-                Fate::Stays,
-            ),
+            (verifier, "Running", Fate::Stays),
             (json!({}), "Running", Fate::Lost),
-            (
-                json!({ "ownerReferences": owned("Job"), "deletionTimestamp": "2026-01-01T00:00:00Z" }),
-                "Running",
-                Fate::Leaves,
-            ),
-            (
-                json!({
-                    "ownerReferences": owned("ReplicaSet"), "deletionTimestamp": "2026-01-01T00:00:00Z",
-                    "labels": { "k8s-app": "kube-dns" }
-                }),
-                "Running",
-                Fate::Lingers,
-            ),
+            (deleted(owned("Job")), "Running", Fate::Leaves),
+            (deleted(dns), "Running", Fate::Lingers),
         ] {
             let pod = json!({ "metadata": meta, "status": { "phase": phase } });
             assert_eq!(fate(pod.clone()), wanted, "{pod}");

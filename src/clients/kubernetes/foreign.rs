@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::{Kubernetes, KubernetesError, configuration, failed};
+use super::{Kubernetes, KubernetesError, SYSTEM, configuration, failed, if_found};
 
 /// True if a DaemonSet installs the CNI configuration on every node.
 pub fn brings_network(daemons: &Value) -> bool {
@@ -27,7 +27,6 @@ impl Kubernetes {
                     .await?;
             }
         }
-        const SYSTEM: &str = "kube-system";
         self.delete::<DaemonSet>(SYSTEM, "kube-proxy").await?;
         self.delete::<Deployment>(SYSTEM, "coredns").await?;
         for map in ["kube-proxy", "kubelet-config", configuration::MAP] {
@@ -42,13 +41,9 @@ impl Kubernetes {
         K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
     {
-        let api: Api<K> = Api::namespaced(self.client(), namespace);
-        match api.delete(name, &DeleteParams::background()).await {
-            Ok(_) => Ok(()),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(failed(
-                "delete an object that belongs to the original servers",
-            )(error)),
-        }
+        let api: Api<K> = self.api(namespace);
+        let deleted = if_found(api.delete(name, &DeleteParams::background()).await);
+        let what = "delete an object that belongs to the original servers";
+        deleted.map(drop).map_err(failed(what))
     }
 }

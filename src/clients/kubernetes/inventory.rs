@@ -9,7 +9,6 @@ mod local_data;
 mod risks;
 mod selectors;
 
-pub(super) use budgets::is_ready;
 pub use budgets::{BlockedDrain, Outlook};
 pub use host_needs::{HostNeed, Needed, Workloads, volume_needs};
 pub use local_data::{Confidence, DataKind, LocalData};
@@ -23,13 +22,14 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kube::api::ObjectMeta;
+use kube::api::{ListParams, ObjectMeta};
 use regent_model::name::NodeName;
 use regent_model::plan::render::addons;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use super::eviction::hosted;
+use super::pod::{controller, volumes};
 use super::{Fate, HostedPod, Kubernetes, KubernetesError};
 
 /// The cluster's Nodes, pods, volumes, disruption budgets and pod templates.
@@ -115,10 +115,10 @@ impl Kubernetes {
     pub async fn inventory(&self) -> Result<Inventory, KubernetesError> {
         let budgets = "/apis/policy/v1/poddisruptionbudgets";
         let (nodes, pods, volumes, budgets, templates) = futures::try_join!(
-            self.list_in_pages("/api/v1/nodes", "list the nodes"),
-            self.list_in_pages("/api/v1/pods", "list pods"),
-            self.list_in_pages("/api/v1/persistentvolumes", "list the volumes"),
-            self.list_in_pages(budgets, "list disruption budgets"),
+            self.list_all("/api/v1/nodes", "list the nodes"),
+            self.list_all("/api/v1/pods", "list pods"),
+            self.list_all("/api/v1/persistentvolumes", "list the volumes"),
+            self.list_all(budgets, "list disruption budgets"),
             self.templates(),
         )?;
         Ok(Inventory {
@@ -139,23 +139,20 @@ impl Kubernetes {
     ) -> Result<Vec<LocalData>, KubernetesError> {
         let templates = async {
             let mut cached = cache.0.lock().await;
-            match cached
-                .as_ref()
-                .filter(|(read, _)| read.elapsed() < TEMPLATES_LAST)
+            if let Some((read, templates)) = &*cached
+                && read.elapsed() < TEMPLATES_LAST
             {
-                Some((_, templates)) => Ok::<_, KubernetesError>(Arc::clone(templates)),
-                None => {
-                    let templates = self.templates().await?;
-                    *cached = Some((Instant::now(), Arc::clone(&templates)));
-                    Ok(templates)
-                }
+                return Ok(Arc::clone(templates));
             }
+            let templates = self.templates().await?;
+            *cached = Some((Instant::now(), Arc::clone(&templates)));
+            Ok::<_, KubernetesError>(templates)
         };
-        let pods = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+        let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
         let (nodes, pods, volumes, templates) = futures::try_join!(
-            self.list_in_pages("/api/v1/nodes", "list the nodes"),
-            self.list_in_pages(&pods, "list pods"),
-            self.list_in_pages("/api/v1/persistentvolumes", "list the volumes"),
+            self.list_all("/api/v1/nodes", "list the nodes"),
+            self.list_matching("/api/v1/pods", on_node, "list pods"),
+            self.list_all("/api/v1/persistentvolumes", "list the volumes"),
             templates,
         )?;
         let inventory = Inventory {
@@ -170,7 +167,7 @@ impl Kubernetes {
 
     async fn templates(&self) -> Result<Templates, KubernetesError> {
         let templates = async |path, kind| {
-            let all = self.list_in_pages::<Workload>(path, "list workloads");
+            let all = self.list_all::<Workload>(path, "list workloads");
             let all = all.await?.into_iter();
             Ok::<Vec<_>, KubernetesError>(all.filter_map(|one| one.into_template(kind)).collect())
         };
@@ -195,14 +192,11 @@ impl Inventory {
     /// The pods that a drain of the node would evict.
     pub fn evictable_pods(&self, node: &str) -> Vec<Evictable> {
         let pods = self.evicted_from(node).map(|pod| {
-            let mut owners = pod.metadata.owner_references.iter().flatten();
-            let controller = owners.find(|owner| owner.controller == Some(true));
-            let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes).flatten();
-            let mut scratch = volumes.filter_map(|volume| volume.empty_dir.as_ref());
+            let mut scratch = volumes(pod).filter_map(|volume| volume.empty_dir.as_ref());
             Evictable {
                 pod: hosted(pod),
                 labels: pod.metadata.labels.clone().unwrap_or_default(),
-                controller: controller.map(|owner| owner.uid.clone()),
+                controller: controller(pod).map(|owner| owner.uid.clone()),
                 has_scratch_space: scratch.any(|dir| dir.medium.as_deref() != Some("Memory")),
             }
         });
@@ -226,15 +220,19 @@ impl Inventory {
             Ok(at) => self.nodes.get(at),
             Err(_) => self.nodes.iter().find(|node| order(node).is_eq()),
         };
-        known.cloned().unwrap_or_else(|| Node {
-            metadata: ObjectMeta {
-                name: Some(name.to_owned()),
-                labels: Some([(selectors::HOSTNAME.to_owned(), name.to_owned())].into()),
-                ..ObjectMeta::default()
-            },
-            ..Node::default()
-        })
+        known
+            .cloned()
+            .unwrap_or_else(|| new_node(name, BTreeMap::new()))
     }
+}
+
+/// A Node with these labels, and the host name that kubelet would give it.
+fn new_node(name: &str, mut labels: selectors::Labels) -> Node {
+    labels.insert(HOSTNAME.to_owned(), name.to_owned());
+    let mut node = Node::default();
+    node.metadata.name = Some(name.to_owned());
+    node.metadata.labels = Some(labels);
+    node
 }
 
 fn by_node(pods: Vec<Pod>) -> HashMap<String, Vec<Pod>> {

@@ -142,9 +142,9 @@ mod tests {
 
     use super::*;
 
-    /// A truncated file must count as unusable, or `up` would keep it and fail every time.
+    /// SECRETS. A truncated file must count as unusable, or `up` would keep it and fail every time.
     #[test]
-    fn case_secrets_a_kubeconfig_that_was_cut_short_anywhere_is_of_no_use() {
+    fn a_kubeconfig_that_is_truncated_anywhere_is_unusable() {
         let scratch = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(scratch.path()).unwrap().join("config");
         let authority = Authority::new();
@@ -170,8 +170,8 @@ mod tests {
         // The error does not quote the key.
         let spoilt = format!("{text}- name: [\n");
         std::fs::write(&path, &spoilt).unwrap();
-        let said = whole(&path).unwrap_err();
-        assert!(!said.contains(&key(&text)[30..60]), "{said}");
+        let error = whole(&path).unwrap_err();
+        assert!(!error.contains(&key(&text)[30..60]), "{error}");
         // A file with another server is still complete.
         assert_eq!(
             examined(&text.replace("198.18.0.10", "198.18.0.11")),

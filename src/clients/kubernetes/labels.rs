@@ -37,7 +37,7 @@ pub(super) fn by_file(node: &NodePlan) -> NodePlan {
     if node.role == NodeRole::ControlPlane {
         node.labels.remove(UNBALANCED);
         node.taints
-            .retain(|taint| taint.key != CONTROL_PLANE || taint.effect != "NoSchedule");
+            .retain(|taint| !is_kubeadms(&taint.key, &taint.effect));
     }
     node
 }
@@ -235,27 +235,20 @@ impl Kubernetes {
         old: &LabelsAndTaints,
         planned: &[&NodePlan],
     ) -> Result<bool, KubernetesError> {
-        let api: Api<Node> = Api::all(self.client());
         let mut retries = CONFLICT_RETRIES;
         loop {
-            let known = api.get_opt(node.as_str()).await;
-            let Some(known) = known.map_err(failed("return a Node"))? else {
+            let Some(known) = self.node(node.as_str()).await? else {
                 return Ok(false);
             };
             let Some(patch) = missing(old, &known, planned) else {
                 return Ok(true);
             };
             match self.patch_node(node.as_str(), patch).await {
-                Err(error) if retries > 0 && is_conflict(&error) => retries -= 1,
+                Err(error) if retries > 0 && error.has_status(409) => retries -= 1,
                 patched => return patched.map(|()| true),
             }
         }
     }
-}
-
-fn is_conflict(error: &KubernetesError) -> bool {
-    matches!(error, KubernetesError::Request { source, .. }
-        if matches!(&**source, kube::Error::Api(status) if status.code == 409))
 }
 
 /// True for kubeadm's taint of control-plane nodes.

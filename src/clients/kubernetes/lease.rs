@@ -7,7 +7,7 @@ use k8s_openapi::api::coordination::v1 as coordination;
 use kube::api::{Api, Patch, PatchParams};
 use regent_model::node_time;
 
-use super::{Kubernetes, KubernetesError, failed};
+use super::{Kubernetes, KubernetesError, SYSTEM, failed};
 
 /// A lease that a kubelet renews.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,7 +21,7 @@ pub struct Lease {
 impl Kubernetes {
     /// Returns every kubelet's lease, by the node's name.
     pub async fn leases(&self) -> Result<BTreeMap<String, Lease>, KubernetesError> {
-        let api: Api<coordination::Lease> = Api::namespaced(self.0.clone(), "kube-node-lease");
+        let api: Api<coordination::Lease> = self.api("kube-node-lease");
         let leases = self.list(api, "", "list the leases").await?;
         let read = |lease: coordination::Lease| {
             let spec = lease.spec.unwrap_or_default();
@@ -38,7 +38,7 @@ impl Kubernetes {
     /// then take over within 2 s. Expiry would take 15 s, in which no certificate is signed, no pod scheduled and no
     /// dead node noticed. client-go does the same on a graceful shutdown (`release` in its leaderelection.go).
     pub async fn release_leases(&self, node: &str) -> Result<(), KubernetesError> {
-        let api: Api<coordination::Lease> = Api::namespaced(self.0.clone(), "kube-system");
+        let api: Api<coordination::Lease> = self.api(SYSTEM);
         let failed = failed("release a Lease");
         for name in ["kube-controller-manager", "kube-scheduler"] {
             let Some(lease) = api.get_opt(name).await.map_err(failed)? else {
@@ -56,7 +56,7 @@ impl Kubernetes {
             match api.patch(name, &PatchParams::default(), &patch).await {
                 // Another node has acquired it meanwhile.
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
-                told => drop(told.map_err(failed)?),
+                patched => drop(patched.map_err(failed)?),
             }
         }
         Ok(())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Node;
 
 use super::Leaving;
+use super::eviction::CORDONED;
 
 /// Key prefixes of annotations that describe one machine or one Node object.
 const CONTROLLER_ANNOTATIONS: [&str; 24] = [
@@ -71,9 +72,6 @@ const CONTROLLER_TAINTS: [&str; 8] = [
     "ToBeDeletedByClusterAutoscaler",
 ];
 
-/// The annotation with which a drain notes that the Node was already cordoned.
-const CORDONED_BEFORE_DRAIN: &str = "regent/cordoned";
-
 /// Returns a Node's annotations without controller state.
 pub(super) fn user_annotations(node: &Node) -> BTreeMap<String, String> {
     let managed = written_by_controllers(node);
@@ -105,7 +103,7 @@ fn written_by_controllers(node: &Node) -> BTreeSet<&str> {
 pub(super) fn is_cordoned_by_user(node: &Node) -> bool {
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let mut annotations = node.metadata.annotations.iter();
-    let before_drain = annotations.any(|all| all.contains_key(CORDONED_BEFORE_DRAIN));
+    let before_drain = annotations.any(|all| all.contains_key(CORDONED));
     cordoned && (before_drain || Leaving::of(node).is_none())
 }
 

@@ -27,8 +27,8 @@ impl Kubernetes {
             kinds.insert(kind, found.map(|(resource, can)| (resource, can.scope)));
         }
         for some in objects.chunks(AT_ONCE) {
-            let asked = some.iter().map(|object| self.lacks(object, &kinds));
-            if join_all(asked).await.contains(&true) {
+            let lookups = some.iter().map(|object| self.lacks(object, &kinds));
+            if join_all(lookups).await.contains(&true) {
                 return true;
             }
         }
@@ -42,7 +42,7 @@ impl Kubernetes {
         };
         let (resource, scope) = match known {
             Ok(known) => known,
-            Err(error) => return says_none(error),
+            Err(error) => return is_missing(error),
         };
         let namespace = object["metadata"]["namespace"].as_str();
         let api: Api<DynamicObject> = match scope {
@@ -52,7 +52,7 @@ impl Kubernetes {
             }
         };
         let found = api.get_metadata(name).await;
-        found.is_err_and(|error| says_none(&error))
+        found.is_err_and(|error| is_missing(&error))
     }
 }
 
@@ -67,7 +67,7 @@ fn kind(object: &Value) -> Option<GroupVersionKind> {
 }
 
 /// True if an error means that the object or its kind does not exist.
-fn says_none(error: &kube::Error) -> bool {
+fn is_missing(error: &kube::Error) -> bool {
     match error {
         kube::Error::Api(status) => status.code == 404,
         kube::Error::Discovery(error) => matches!(error, DiscoveryError::MissingKind(_)),

@@ -73,8 +73,8 @@ impl Kubernetes {
         nodes: &BTreeSet<String>,
     ) -> Result<Vec<PinnedClient>, KubernetesError> {
         let (daemons, deployments) = futures::try_join!(
-            self.list_in_pages::<Value>("/apis/apps/v1/daemonsets", "list DaemonSets"),
-            self.list_in_pages::<Value>("/apis/apps/v1/deployments", "list Deployments"),
+            self.list_all::<Value>("/apis/apps/v1/daemonsets", "list DaemonSets"),
+            self.list_all::<Value>("/apis/apps/v1/deployments", "list Deployments"),
         )?;
         let daemons = daemons.iter().map(|one| ("DaemonSet", one));
         let deployments = deployments.iter().map(|one| ("Deployment", one));
@@ -93,7 +93,7 @@ impl Kubernetes {
         &self,
         (namespace, name): (String, String),
     ) -> Result<((String, String), BTreeMap<String, String>), KubernetesError> {
-        let api: Api<ConfigMap> = Api::namespaced(self.client(), &namespace);
+        let api: Api<ConfigMap> = self.api(&namespace);
         let map = api.get_opt(&name).await;
         let map = map.map_err(failed("return a ConfigMap"))?;
         let mut data = map.and_then(|map| map.data).unwrap_or_default();

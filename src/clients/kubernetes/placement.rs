@@ -4,10 +4,10 @@ use std::fmt;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::Api;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use kube::api::{Api, ListParams};
 
-use super::inventory::{HOSTNAME, is_ready};
+use super::inventory::HOSTNAME;
+use super::pod::{is_ready, phase};
 use super::{Kubernetes, KubernetesError, failed};
 
 /// The label of an API server's identity Lease.
@@ -50,7 +50,7 @@ pub struct HeldLease {
 
 /// The node of a pod that runs and is not terminating.
 pub(super) fn running_on(pod: &Pod) -> Option<&str> {
-    let runs = pod.status.as_ref()?.phase.as_deref() == Some("Running");
+    let runs = phase(pod) == Some("Running");
     let node = pod.spec.as_ref()?.node_name.as_deref();
     node.filter(|_| runs && pod.metadata.deletion_timestamp.is_none())
 }
@@ -63,17 +63,13 @@ impl Kubernetes {
         namespace: Option<&str>,
         query: PodQuery<'_>,
     ) -> Result<Vec<PlacedPod>, KubernetesError> {
-        let (parameter, value) = match query {
-            PodQuery::Name(name) => ("fieldSelector", format!("metadata.name={name}")),
-            PodQuery::Labels(selector) => ("labelSelector", selector.to_owned()),
+        let query = match query {
+            PodQuery::Name(name) => ListParams::default().fields(&format!("metadata.name={name}")),
+            PodQuery::Labels(selector) => ListParams::default().labels(selector),
         };
         let scope = namespace.map(|name| format!("/namespaces/{name}"));
-        let path = format!(
-            "/api/v1{}/pods?{parameter}={}",
-            scope.unwrap_or_default(),
-            utf8_percent_encode(&value, NON_ALPHANUMERIC)
-        );
-        let pods = self.list_in_pages::<Pod>(&path, "list pods").await?;
+        let path = format!("/api/v1{}/pods", scope.unwrap_or_default());
+        let pods = self.list_matching::<Pod>(&path, query, "list pods").await?;
         let placed = pods.into_iter().map(|pod| PlacedPod {
             running_on: running_on(&pod).map(str::to_owned),
             ready: is_ready(&pod),
@@ -90,7 +86,7 @@ impl Kubernetes {
         namespace: &str,
         name: &str,
     ) -> Result<Option<HeldLease>, KubernetesError> {
-        let api: Api<Lease> = Api::namespaced(self.client(), namespace);
+        let api: Api<Lease> = self.api(namespace);
         let lease = api.get_opt(name).await.map_err(failed("return a Lease"))?;
         Ok(lease.map(|lease| {
             let mut labels = lease.metadata.labels.unwrap_or_default();

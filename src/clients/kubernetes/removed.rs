@@ -70,7 +70,7 @@ impl Kubernetes {
     pub async fn written_through(&self, api: &RemovedApi) -> Result<Vec<String>, KubernetesError> {
         let what = failed("list the objects of a deprecated API");
         let path = format!("/apis/{}/{}/{}", api.group, api.version, api.resource);
-        let request = http_get(&path).map_err(|error| what(kube::Error::HttpError(error)))?;
+        let request = http_get(&path).map_err(what)?;
         let list: List = self.0.request(request).await.map_err(what)?;
         let version = format!("{}/{}", api.group, api.version);
         let objects = list.items.into_iter();

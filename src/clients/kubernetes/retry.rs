@@ -8,6 +8,7 @@ use hyper::{Request, Response};
 use kube::client::Body;
 use kube::client::retry::RetryPolicy;
 use regent_model::node_time;
+use regent_model::wait::Wait;
 use rustls::CertificateError::{Expired, ExpiredContext};
 use tokio::time::Sleep;
 use tower::BoxError;
@@ -104,19 +105,22 @@ pub fn retry<T>(
 /// The error of the last try.
 pub async fn retry_within<T>(
     limit: Duration,
-    ask: impl AsyncFn() -> Result<T, KubernetesError>,
+    request: impl AsyncFn() -> Result<T, KubernetesError>,
 ) -> Result<T, KubernetesError> {
-    let started = node_time::now();
-    let mut learns_since = started;
+    let wait = Wait::new(limit, PAUSE);
+    let mut answers_since = node_time::now();
     loop {
-        match ask().await {
-            told if node_time::since(started) >= limit => return told,
-            Err(error) if error.is_nobody_there() => learns_since = node_time::now(),
-            Err(error) if error.is_forbidden() && node_time::since(learns_since) < RBAC_WARM_UP => {
-            }
-            told => return told,
+        let error = match request().await {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        if error.is_nobody_there() {
+            answers_since = node_time::now();
         }
-        node_time::sleep(PAUSE).await;
+        let is_warming_up = error.is_forbidden() && node_time::since(answers_since) < RBAC_WARM_UP;
+        if !(error.is_nobody_there() || is_warming_up) || !wait.again().await {
+            return Err(error);
+        }
     }
 }
 
@@ -127,9 +131,9 @@ mod tests {
     use super::*;
 
     /// The number of tries, and whether the last succeeded, for a request that fails `fails` times.
-    async fn asked(fails: u32, why: impl Fn() -> kube::Error) -> (u32, bool) {
+    async fn tries(fails: u32, why: impl Fn() -> kube::Error) -> (u32, bool) {
         let times = Cell::new(0);
-        let ask = || {
+        let request = || {
             times.set(times.get() + 1);
             let failed = (times.get() <= fails).then(|| KubernetesError::Request {
                 what: "answer",
@@ -137,31 +141,31 @@ mod tests {
             });
             std::future::ready(failed.map_or(Ok(()), Err))
         };
-        let told = retry_within(Duration::from_secs(60), ask).await;
-        (times.get(), told.is_ok())
+        let result = retry_within(Duration::from_secs(60), request).await;
+        (times.get(), result.is_ok())
     }
 
     /// After a restart of the API servers, one request may succeed and the next reach a server that is still down.
     #[tokio::test(start_paused = true)]
     async fn connection_errors_are_retried_but_refusals_are_not() {
         let unreachable = || kube::Error::Service("tls handshake eof".into());
-        assert_eq!(asked(0, unreachable).await, (1, true));
-        assert_eq!(asked(2, unreachable).await, (3, true));
+        assert_eq!(tries(0, unreachable).await, (1, true));
+        assert_eq!(tries(2, unreachable).await, (3, true));
         let refusal = || kube::Error::LinesCodecMaxLineLengthExceeded;
-        assert_eq!(asked(2, refusal).await, (1, false));
+        assert_eq!(tries(2, refusal).await, (1, false));
     }
 
     /// With two API servers, any request may reach the one whose certificate has expired.
     #[tokio::test]
     async fn expired_server_certificate_is_retried() {
-        let asked = |why: rustls::Error| {
+        let is_retried = |why: rustls::Error| {
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, why));
             let mut answer = Err::<Response<()>, BoxError>(wrapped.into());
             let again = again().retry(&mut Request::new(Body::empty()), &mut answer);
             again.is_some()
         };
-        assert!(asked(rustls::Error::InvalidCertificate(Expired)));
-        assert!(!asked(rustls::Error::InvalidCertificate(
+        assert!(is_retried(rustls::Error::InvalidCertificate(Expired)));
+        assert!(!is_retried(rustls::Error::InvalidCertificate(
             rustls::CertificateError::UnknownIssuer
         )));
     }
@@ -186,8 +190,8 @@ mod tests {
     async fn forbidden_is_retried_briefly() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);
         let forbidden = || kube::Error::Api(Box::new(status.clone()));
-        assert_eq!(asked(2, forbidden).await, (3, true));
-        assert!(!asked(50, forbidden).await.1);
+        assert_eq!(tries(2, forbidden).await, (3, true));
+        assert!(!tries(50, forbidden).await.1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -198,6 +202,6 @@ mod tests {
             ..26 => kube::Error::Service("tls handshake eof".into()),
             _ => kube::Error::Api(Box::new(status.clone())),
         };
-        assert_eq!(asked(27, why).await, (28, true));
+        assert_eq!(tries(27, why).await, (28, true));
     }
 }

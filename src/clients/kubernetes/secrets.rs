@@ -4,7 +4,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
-use super::{Kubernetes, KubernetesError, failed};
+use super::pages::Pages;
+use super::{Kubernetes, KubernetesError, SYSTEM, failed, if_found};
 
 /// The page size for listing Secrets.
 const PAGE: u32 = 100;
@@ -32,34 +33,30 @@ impl Kubernetes {
     /// Rewrites every Secret unchanged, so that etcd stores it with the current key. Returns their number. A Secret
     /// that is changed or deleted meanwhile needs no rewrite.
     pub async fn rewrite_secrets(&self) -> Result<usize, KubernetesError> {
-        let all: Api<Secret> = Api::all(self.client());
-        let mut page = ListParams::default().limit(PAGE);
+        let mut pages = Pages::new("/api/v1/secrets", ListParams::default(), PAGE);
+        let not_listed = failed("list Secrets");
         let mut written = 0;
-        loop {
-            let list = all.list(&page).await.map_err(failed("list Secrets"))?;
-            for secret in &list.items {
+        while let Some(page) = pages.next::<Secret>(&self.0).await.map_err(not_listed)? {
+            for secret in &page {
                 let (Some(name), Some(namespace)) =
                     (&secret.metadata.name, &secret.metadata.namespace)
                 else {
                     continue;
                 };
-                let api: Api<Secret> = Api::namespaced(self.client(), namespace);
+                let api: Api<Secret> = self.api(namespace);
                 match api.replace(name, &PostParams::default(), secret).await {
                     Ok(_) => written += 1,
                     Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
                     Err(error) => return Err(failed("rewrite a Secret")(error)),
                 }
             }
-            match list.metadata.continue_.filter(|next| !next.is_empty()) {
-                Some(next) => page = page.continue_token(&next),
-                None => return Ok(written),
-            }
         }
+        Ok(written)
     }
 
     /// True if the Secret kubeadm-certs exists (`--upload-certs`). Its content is not read.
     pub async fn has_uploaded_keys(&self) -> Result<bool, KubernetesError> {
-        let api: Api<Secret> = Api::namespaced(self.client(), "kube-system");
+        let api: Api<Secret> = self.api(SYSTEM);
         let found = api.get_metadata_opt("kubeadm-certs").await;
         Ok(found
             .map_err(failed("return the Secret kubeadm-certs"))?
@@ -75,7 +72,7 @@ impl Kubernetes {
         for secret in &list {
             let [name, namespace] = [&secret.metadata.name, &secret.metadata.namespace]
                 .map(|name| name.as_deref().unwrap_or_default());
-            let api: Api<Secret> = Api::namespaced(self.client(), namespace);
+            let api: Api<Secret> = self.api(namespace);
             let deleted = async {
                 if secret.metadata.finalizers.is_some() {
                     api.patch_metadata(name, &PatchParams::default(), &freed)
@@ -83,11 +80,7 @@ impl Kubernetes {
                 }
                 api.delete(name, &DeleteParams::default()).await
             };
-            match deleted.await {
-                Ok(_) => {}
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                Err(error) => return Err(failed("delete a Secret")(error)),
-            }
+            if_found(deleted.await).map_err(failed("delete a Secret"))?;
         }
         Ok(list.len())
     }

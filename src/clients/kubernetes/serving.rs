@@ -17,7 +17,7 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::AttributeTypeAndValue;
 
-use super::{Kubernetes, KubernetesError, failed, http_get};
+use super::{Kubernetes, KubernetesError, failed};
 
 const SIGNER: &str = "kubernetes.io/kubelet-serving";
 
@@ -148,8 +148,7 @@ impl Kubernetes {
         let Some(name) = request.node() else {
             return Ok(false);
         };
-        let api: Api<Node> = Api::all(self.client());
-        let node = api.get_opt(name).await.map_err(failed("return a Node"))?;
+        let node = self.node(name).await?;
         Ok(node.is_some_and(|node| !request.predates(&node)))
     }
 
@@ -176,10 +175,9 @@ impl Kubernetes {
     /// Checks that the API server reaches a node's kubelet, as it must for `kubectl logs` and `kubectl exec`.
     #[doc(hidden)]
     pub async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
-        let what = failed("reach the kubelet");
-        let request = http_get(&format!("/api/v1/nodes/{node}/proxy/healthz"));
-        let request = request.map_err(|error| what(kube::Error::HttpError(error)))?;
-        self.0.request_text(request).await.map(drop).map_err(what)
+        let path = format!("/api/v1/nodes/{node}/proxy/healthz");
+        let health = self.text(&path).await;
+        health.map(drop).map_err(failed("reach the kubelet"))
     }
 }
 

@@ -8,6 +8,7 @@ use regent_model::plan::CONTROL_PLANE;
 
 use super::Leaving;
 use super::node_metadata::{is_cordoned_by_user, user_annotations};
+use super::pod::is_ready;
 
 /// A node as the API shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -70,21 +71,15 @@ impl NodeStatus {
         };
         let taints = spec.taints.iter().flatten().map(taint).collect();
         let status = node.status.unwrap_or_default();
-        let others = status.conditions.iter().flatten();
-        let conditions = others
+        let all = status.conditions.unwrap_or_default();
+        let conditions = all
+            .iter()
             .filter(|condition| condition.type_ != "Ready" && condition.status == "True")
             .map(|condition| condition.type_.clone())
             .collect();
-        let ready = status
-            .conditions
-            .iter()
-            .flatten()
-            .find(|condition| condition.type_ == "Ready");
-        let address = status
-            .addresses
-            .iter()
-            .flatten()
-            .find(|address| address.type_ == "InternalIP");
+        let ready = all.iter().find(|condition| condition.type_ == "Ready");
+        let mut addresses = status.addresses.iter().flatten();
+        let address = addresses.find(|address| address.type_ == "InternalIP");
         Self {
             name: node.metadata.name.unwrap_or_default(),
             ready: ready.is_some_and(|condition| condition.status == "True"),
@@ -98,10 +93,7 @@ impl NodeStatus {
                 .and_then(|condition| condition.message.as_ref())
                 .is_some_and(|message| message.contains("NetworkPluginNotReady")),
             address: address.map(|address| address.address.clone()),
-            kubelet: status
-                .node_info
-                .map(|info| info.kubelet_version)
-                .unwrap_or_default(),
+            kubelet: status.node_info.unwrap_or_default().kubelet_version,
             control_plane: labels.contains_key(CONTROL_PLANE),
             labels,
             unschedulable: spec.unschedulable.unwrap_or(false),
@@ -193,6 +185,7 @@ pub struct PodStatus {
 
 impl PodStatus {
     pub(super) fn of(pod: Pod) -> Self {
+        let ready = is_ready(&pod);
         let status = pod.status.unwrap_or_default();
         let containers = status.container_statuses.unwrap_or_default();
         let running = |container: &ContainerStatus| {
@@ -202,14 +195,11 @@ impl PodStatus {
             Some(identifier.to_owned())
         };
         let containers: Option<Vec<_>> = containers.iter().map(running).collect();
-        let conditions = status.conditions.unwrap_or_default();
         Self {
             name: pod.metadata.name.unwrap_or_default(),
             uid: pod.metadata.uid.unwrap_or_default(),
             node: pod.spec.and_then(|spec| spec.node_name),
-            ready: conditions
-                .iter()
-                .any(|condition| condition.type_ == "Ready" && condition.status == "True"),
+            ready,
             terminating: pod.metadata.deletion_timestamp.is_some(),
             containers: containers.unwrap_or_default(),
         }

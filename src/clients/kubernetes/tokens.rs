@@ -8,6 +8,7 @@ use k8s_openapi::api::storage::v1::CSIDriver;
 use kube::api::{Api, ListParams, Patch, PatchParams, ResourceExt as _};
 use serde_json::{Value, json};
 
+use super::pod::has_finished;
 use super::{Kubernetes, KubernetesError, failed};
 
 impl Kubernetes {
@@ -15,8 +16,8 @@ impl Kubernetes {
     /// object.
     #[doc(hidden)]
     pub async fn longest_requested_token(&self) -> Result<Option<(i64, String)>, KubernetesError> {
-        let pods: Vec<Pod> = self.list_in_pages("/api/v1/pods", "list pods").await?;
-        let drivers = self.list_in_pages("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers");
+        let pods: Vec<Pod> = self.list_all("/api/v1/pods", "list pods").await?;
+        let drivers = self.list_all("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers");
         let drivers = drivers.await?.into_iter().filter_map(requested_by_driver);
         Ok(pods
             .into_iter()
@@ -45,7 +46,7 @@ impl Kubernetes {
             ) else {
                 continue;
             };
-            let api: Api<Secret> = Api::namespaced(self.client(), &namespace);
+            let api: Api<Secret> = self.api(&namespace);
             let without = Patch::Merge(json!({ "data": { "token": null } }));
             let patched = api.patch(&name, &PatchParams::default(), &without).await;
             patched.map_err(failed("remove a token from a Secret"))?;
@@ -55,11 +56,7 @@ impl Kubernetes {
 }
 
 fn requested_by_pod(pod: Pod) -> Option<(i64, String)> {
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
-    if matches!(phase, Some("Succeeded" | "Failed")) {
+    if has_finished(&pod) {
         return None;
     }
     let name = format!("pod {}/{}", pod.namespace()?, pod.name_any());

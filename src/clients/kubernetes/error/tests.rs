@@ -76,9 +76,9 @@ impl Server {
     }
 }
 
-/// After a year without `up` the server's certificate has expired too.
+/// DEBUG-DUMP. After a year without `up` the server's certificate has expired too.
 #[tokio::test]
-async fn case_debug_dump() {
+async fn an_expired_admin_kubeconfig_is_reported_with_its_date() {
     for server_until in [None, EXPIRED] {
         let server = Server::start(401, UNAUTHORIZED, [server_until, EXPIRED]).await;
         assert_eq!(
@@ -144,18 +144,7 @@ async fn a_connection_error_names_no_rust_type() {
 #[tokio::test]
 async fn a_failed_credential_plugin_shows_its_standard_error_only() {
     let file = NamedTempFile::new().unwrap();
-    let text = "current-context: one
-contexts: [{name: one, context: {cluster: one, user: one}}]
-clusters: [{name: one, cluster: {server: 'https://127.0.0.1:1', insecure-skip-tls-verify: true}}]
-users:
-- name: one
-  user:
-    exec:
-      apiVersion: client.authentication.k8s.io/v1
-      interactiveMode: Never
-      command: sh
-      args: [-c, 'echo $((6*7))token; echo please log in >&2; exit 3']
-";
+    let text = include_str!("../fixtures/failing-plugin.yaml");
     std::fs::write(file.path(), text).unwrap();
     let access = Access {
         kubeconfig: Utf8Path::from_path(file.path()),

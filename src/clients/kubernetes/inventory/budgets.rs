@@ -10,6 +10,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatu
 
 use super::selectors::{matches_labels, selects, tolerates};
 use super::{Inventory, qualified};
+use crate::kubernetes::pod::{is_ready, phase};
 
 /// A pod that has been unready for longer than this is taken to be stuck, not starting.
 const STARTUP: SignedDuration = SignedDuration::from_mins(5);
@@ -189,13 +190,7 @@ fn may_go_unready(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
 }
 
 fn is_pending(pod: &Pod) -> bool {
-    pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
-}
-
-pub(in crate::kubernetes) fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|it| &it.conditions);
-    let mut conditions = conditions.flatten();
-    conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+    phase(pod) == Some("Pending")
 }
 
 /// Whether an unready pod became so only lately, and shows no sign of being stuck.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use camino::Utf8Path;
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, NodeSpec, PersistentVolume, PodSpec};
-use kube::api::ObjectMeta;
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume, PodSpec};
 use regent_model::event::abridged;
 use serde_json::{Value, json};
 
 use super::host_paths::{is_node_state, is_system, normalized};
-use super::{Inventory, qualified, selectors};
+use super::{Inventory, new_node, qualified, selectors};
 use crate::kubernetes::labels::taint_of;
+use crate::kubernetes::pod::volumes;
 use crate::kubernetes::{Kubernetes, KubernetesError, LabelsAndTaints};
 
 /// Something on a server.
@@ -188,26 +188,9 @@ impl Workloads {
 
     /// The needs on a node with this name, labels and taints.
     pub fn needs(&self, name: &str, settings: &LabelsAndTaints) -> Vec<Needed> {
-        let mut labels = settings.labels.clone();
-        labels.insert(selectors::HOSTNAME.to_owned(), name.to_owned());
-        let node = Node {
-            metadata: ObjectMeta {
-                name: Some(name.to_owned()),
-                labels: Some(labels),
-                ..ObjectMeta::default()
-            },
-            spec: Some(NodeSpec {
-                taints: Some(
-                    settings
-                        .taints
-                        .iter()
-                        .filter_map(|it| taint_of(it))
-                        .collect(),
-                ),
-                ..NodeSpec::default()
-            }),
-            status: None,
-        };
+        let mut node = new_node(name, settings.labels.clone());
+        let taints = settings.taints.iter().filter_map(|it| taint_of(it));
+        node.spec.get_or_insert_default().taints = Some(taints.collect());
         let mut needs = Needs::default();
         self.add_volumes(&mut needs, &node);
         self.add_daemon_sets(&mut needs, &node);
@@ -217,11 +200,8 @@ impl Workloads {
     fn add_volumes(&self, needs: &mut Needs, node: &Node) {
         let takes_pods = selectors::tolerates(None, node);
         for volume in &self.inventory.volumes {
-            let affinity = volume
-                .spec
-                .as_ref()
-                .and_then(|it| it.node_affinity.as_ref());
-            let required = affinity.and_then(|it| it.required.as_ref());
+            let spec = volume.spec.as_ref();
+            let required = spec.and_then(|it| it.node_affinity.as_ref()?.required.as_ref());
             if required.is_none_or(|it| selectors::matches_node(it, node)) {
                 let name = volume.metadata.name.as_deref().unwrap_or_default();
                 let by = format!("PersistentVolume {name}");
@@ -240,9 +220,8 @@ impl Workloads {
         }
         // A pod without a known template does not move, but shows what the cluster's users mount.
         for pod in self.inventory.pods.values().flatten() {
-            let volumes = pod.spec.iter().flat_map(|it| &it.volumes).flatten();
             if pod.metadata.owner_references.is_none() {
-                for volume in volumes {
+                for volume in volumes(pod) {
                     let by = format!("Pod {}", qualified(&pod.metadata));
                     needs.add_volume(&json!(volume), &by, false);
                 }
@@ -311,7 +290,7 @@ impl Kubernetes {
         let (inventory, daemon_sets, drivers) = futures::try_join!(
             self.inventory(),
             self.daemon_set_objects(),
-            self.list_in_pages("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers"),
+            self.list_all("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers"),
         )?;
         Ok(Workloads {
             inventory,
@@ -325,13 +304,13 @@ impl Kubernetes {
     pub async fn daemon_set_objects<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<Vec<T>, KubernetesError> {
-        self.list_in_pages("/apis/apps/v1/daemonsets", "list DaemonSets")
+        self.list_all("/apis/apps/v1/daemonsets", "list DaemonSets")
             .await
     }
 
     /// Lists the Nodes with all their fields.
     #[doc(hidden)]
     pub async fn node_objects(&self) -> Result<Vec<Value>, KubernetesError> {
-        self.list_in_pages("/api/v1/nodes", "list the nodes").await
+        self.list_all("/api/v1/nodes", "list the nodes").await
     }
 }

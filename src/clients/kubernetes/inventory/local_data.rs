@@ -10,6 +10,7 @@ use super::host_paths::{data_paths, is_system, normalized};
 use super::selectors::{matches_node, requirements, selects, tolerates};
 use super::{Inventory, qualified};
 use crate::kubernetes::VERIFICATION;
+use crate::kubernetes::pod::{is_static, namespace, volumes};
 
 /// The annotation of a PersistentVolume or a pod template whose data may be deleted.
 const GIVEN_UP: &str = "regent/given-up";
@@ -169,23 +170,14 @@ impl Inventory {
 
 /// Whether a pod mounts a claim, given as namespace and name.
 fn mounts(pod: &Pod, (namespace, claim): (&str, &str)) -> bool {
-    let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes).flatten();
-    let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    let mut claims = volumes(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
     pod.metadata.namespace.as_deref() == Some(namespace)
         && claims.any(|one| one.claim_name == claim)
 }
 
-fn has_annotation(meta: &ObjectMeta, key: &str) -> bool {
-    let annotations = meta.annotations.as_ref();
-    annotations.is_some_and(|all| all.contains_key(key))
-}
-
 fn is_given_up(meta: &ObjectMeta) -> bool {
-    has_annotation(meta, GIVEN_UP)
-}
-
-fn is_static(pod: &Pod) -> bool {
-    has_annotation(&pod.metadata, "kubernetes.io/config.mirror")
+    let annotations = meta.annotations.as_ref();
+    annotations.is_some_and(|all| all.contains_key(GIVEN_UP))
 }
 
 /// Whether a pod's data matters: it is neither kubeadm's nor the verifier's, and is not given up.
@@ -193,8 +185,7 @@ fn is_users(pod: &Pod) -> bool {
     let meta = &pod.metadata;
     let tier = meta.labels.as_ref().and_then(|labels| labels.get("tier"));
     let of_kubeadm = is_static(pod) && tier.is_some_and(|tier| tier == "control-plane");
-    let namespace = meta.namespace.as_deref().unwrap_or_default();
-    !of_kubeadm && !namespace.starts_with(VERIFICATION) && !is_given_up(meta)
+    !of_kubeadm && !namespace(pod).starts_with(VERIFICATION) && !is_given_up(meta)
 }
 
 fn is_own_static_pod(pod: &Pod) -> bool {

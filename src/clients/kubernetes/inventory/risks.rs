@@ -15,6 +15,7 @@ use serde::Deserialize;
 use self::index::{Group, Index};
 use super::selectors::as_text;
 use super::{Confidence, Inventory, Outlook, qualified};
+use crate::kubernetes::pod::{namespace, volumes};
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// An object that the loss or the drain of one node affects.
@@ -83,13 +84,13 @@ impl Kubernetes {
         let backends = async |kind: &str| {
             let resource = kind.to_ascii_lowercase();
             let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}s");
-            let all = self.list_in_pages::<Webhooks>(&path, "list webhooks");
+            let all = self.list_all::<Webhooks>(&path, "list webhooks");
             let all = all.await?.into_iter();
             Ok::<Vec<_>, KubernetesError>(all.flat_map(|one| one.fail_closed(kind)).collect())
         };
         let (inventory, services, validating, mutating) = futures::try_join!(
             self.inventory(),
-            self.list_in_pages::<Service>("/api/v1/services", "list Services"),
+            self.list_all::<Service>("/api/v1/services", "list Services"),
             backends("ValidatingWebhookConfiguration"),
             backends("MutatingWebhookConfiguration"),
         )?;
@@ -119,10 +120,8 @@ impl Inventory {
         });
         let by_claim: HashMap<_, _> = by_claim.collect();
         let bound_claims = |pod: &Pod, node: &str| -> Vec<String> {
-            let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-            let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes).flatten();
-            let claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-            let claims = claims.map(|claim| format!("{namespace}/{}", claim.claim_name));
+            let claims = volumes(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
+            let claims = claims.map(|claim| format!("{}/{}", namespace(pod), claim.claim_name));
             let is_bound = |claim: &String| {
                 let data = by_claim.get(claim).and_then(|volume| {
                     self.volume_on(volume, &self.node(node), std::slice::from_ref(pod))

@@ -2,15 +2,31 @@ use regent_model::fixture::planned;
 
 use super::*;
 
+fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let owned = |&(key, value): &(&str, &str)| (key.to_owned(), value.to_owned());
+    pairs.iter().map(owned).collect()
+}
+
+fn settings(labels: &[(&str, &str)], taints: &[&str]) -> LabelsAndTaints {
+    LabelsAndTaints {
+        labels: map(labels),
+        taints: taints.iter().copied().map(str::to_owned).collect(),
+        ..LabelsAndTaints::default()
+    }
+}
+
+/// A Node as it has registered.
+fn joined(labels: &[(&str, &str)], taints: &[&str]) -> Node {
+    let taints: Vec<_> = taints.iter().filter_map(|words| taint_of(words)).collect();
+    let node = json!({ "metadata": { "labels": map(labels) }, "spec": { "taints": taints } });
+    serde_json::from_value(node).unwrap()
+}
+
 /// If the only node ran the application, added nodes must accept it too, or it has nowhere to run when that node is
 /// lost.
 #[test]
 fn new_node_of_an_untainted_control_plane_is_untainted() {
-    let node = |label: &str, taint: &str| LabelsAndTaints {
-        labels: [(label.to_owned(), String::new())].into(),
-        taints: vec![taint.to_owned()],
-        ..LabelsAndTaints::default()
-    };
+    let node = |label: &str, taint: &str| settings(&[(label, "")], &[taint]);
     let own = format!("{CONTROL_PLANE}=:NoSchedule");
     let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
     let worker = node("disk", "gpu=yes:NoSchedule");
@@ -24,44 +40,22 @@ fn new_node_of_an_untainted_control_plane_is_untainted() {
     }
 
     let taken = LabelsAndTaints::of_newcomer([&open, &worker]).unwrap();
-    let joined = json!({
-        "metadata": { "labels": { CONTROL_PLANE: "" } },
-        "spec": { "taints": [taint_of(&own)] },
-    });
-    let patch = missing(&taken, &serde_json::from_value(joined).unwrap(), &[]).unwrap();
+    let patch = missing(&taken, &joined(&[(CONTROL_PLANE, "")], &[&own]), &[]).unwrap();
     assert_eq!(patch["spec"]["taints"], json!([]));
 }
 
 #[test]
 fn successor_gets_user_labels_and_taints() {
-    let node = |labels: Value, taints: &[&str]| -> Node {
-        let taints: Vec<_> = taints.iter().filter_map(|words| taint_of(words)).collect();
-        let spec = json!({ "taints": taints });
-        serde_json::from_value(json!({ "metadata": { "labels": labels }, "spec": spec })).unwrap()
-    };
     let own = "node-role.kubernetes.io/control-plane=:NoSchedule";
-    let new = node(
-        json!({ "kubernetes.io/hostname": "m1", CONTROL_PLANE: "" }),
-        &[own],
-    );
     let pairs = [
         ("kubernetes.io/hostname", "m1"),
         (CONTROL_PLANE, ""),
         ("disk", "ssd"),
         ("planned", "no more"),
     ];
-    let old = LabelsAndTaints {
-        labels: pairs
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
-        taints: [
-            "gpu=yes:NoSchedule",
-            "node.kubernetes.io/unschedulable:NoSchedule",
-        ]
-        .map(str::to_owned)
-        .into(),
-        ..LabelsAndTaints::default()
-    };
+    let new = joined(&pairs[..2], &[own]);
+    let cordon = "node.kubernetes.io/unschedulable:NoSchedule";
+    let old = settings(&pairs, &["gpu=yes:NoSchedule", cordon]);
     let mut plan = planned(|_| {});
     plan.nodes[0]
         .labels
@@ -71,25 +65,20 @@ fn successor_gets_user_labels_and_taints() {
     assert_eq!(patch["metadata"]["labels"], json!({ "disk": "ssd" }));
     let taint = json!({ "key": "gpu", "value": "yes", "effect": "NoSchedule" });
     assert_eq!(patch["spec"]["taints"], json!([taint]));
-    let old = LabelsAndTaints {
-        labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
-        taints: vec![own.to_owned()],
-        ..LabelsAndTaints::default()
-    };
+    let old = settings(&[(CONTROL_PLANE, "")], &[own]);
     assert_eq!(missing(&old, &new, &planned), None);
 }
 
 #[test]
 fn planned_labels_are_present_and_dropped_ones_absent() {
     let node = |labels: &[(&str, &str)], taints: &[&str]| {
-        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let taint = |key: &&str| Taint {
             key: (*key).to_owned(),
             value: String::new(),
             effect: "NoSchedule".to_owned(),
         };
         let plan = planned(|spec| {
-            spec.workers.labels = labels.iter().map(label).collect();
+            spec.workers.labels = map(labels);
             spec.workers.taints = taints.iter().map(taint).collect();
         });
         plan.workers().next().unwrap().clone()
@@ -149,19 +138,10 @@ fn a_record_of_the_first_release_removes_no_label() {
 #[test]
 fn edits_to_the_defaults_of_kubeadm_are_kept() {
     let soft = format!("{CONTROL_PLANE}=:PreferNoSchedule");
-    let old = LabelsAndTaints {
-        labels: [(CONTROL_PLANE.to_owned(), "true".to_owned())].into(),
-        taints: vec![
-            soft.clone(),
-            "ToBeDeletedByClusterAutoscaler=1:NoSchedule".to_owned(),
-        ],
-        ..LabelsAndTaints::default()
-    };
-    let new = json!({
-        "metadata": { "labels": { CONTROL_PLANE: "" } },
-        "spec": { "taints": [taint_of(&format!("{CONTROL_PLANE}=:NoSchedule"))] },
-    });
-    let patch = missing(&old, &serde_json::from_value(new).unwrap(), &[]).unwrap();
+    let autoscaler = "ToBeDeletedByClusterAutoscaler=1:NoSchedule";
+    let old = settings(&[(CONTROL_PLANE, "true")], &[&soft, autoscaler]);
+    let own = format!("{CONTROL_PLANE}=:NoSchedule");
+    let patch = missing(&old, &joined(&[(CONTROL_PLANE, "")], &[&own]), &[]).unwrap();
     assert_eq!(
         patch["metadata"]["labels"],
         json!({ CONTROL_PLANE: "true" })
@@ -178,9 +158,7 @@ fn annotations_with_the_old_address_stay_with_the_old_machine() {
         ("gateway", "192.0.2.30"),
     ];
     let old = LabelsAndTaints {
-        annotations: annotations
-            .map(|(k, v)| (k.to_owned(), v.to_owned()))
-            .into(),
+        annotations: map(&annotations),
         address: Some("192.0.2.3".to_owned()),
         ..LabelsAndTaints::default()
     };

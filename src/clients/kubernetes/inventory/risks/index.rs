@@ -7,8 +7,9 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use super::{Risk, RiskKind};
 use crate::kubernetes::VERIFICATION;
 use crate::kubernetes::inventory::selectors::{Labels, has_all};
-use crate::kubernetes::inventory::{Inventory, Template, is_ready, qualified};
+use crate::kubernetes::inventory::{Inventory, Template, qualified};
 use crate::kubernetes::placement::running_on;
+use crate::kubernetes::pod::{is_ready, namespace};
 
 /// A Ready pod and its node.
 type Placed<'a> = (&'a Pod, &'a str);
@@ -48,6 +49,7 @@ pub(super) struct Backends<'a> {
     pub(super) confined: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Index<'a> {
     /// By namespace, key and value.
     by_label: HashMap<[&'a str; 3], Vec<Placed<'a>>>,
@@ -60,12 +62,7 @@ pub(super) struct Index<'a> {
 
 impl<'a> Index<'a> {
     pub(super) fn of(inventory: &'a Inventory, services: &'a [Service]) -> Self {
-        let mut index = Self {
-            by_label: HashMap::new(),
-            groups: BTreeMap::new(),
-            owners: HashMap::new(),
-            services: BTreeMap::new(),
-        };
+        let mut index = Self::default();
         let templates = inventory.templates.iter();
         let templates: HashMap<_, _> = templates.map(|it| (it.owner.as_str(), it)).collect();
         let pods = inventory.pods.values().flatten();
@@ -177,10 +174,6 @@ impl<'a> Index<'a> {
             namespace: namespace(pod).to_owned(),
         }
     }
-}
-
-fn namespace(pod: &Pod) -> &str {
-    pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
 /// The workload of a pod. A Deployment names its ReplicaSets `NAME-HASH`, and labels their pods with that hash.
