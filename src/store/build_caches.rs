@@ -62,14 +62,13 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8Path;
-
     use super::*;
+    use crate::fixture::TempDir;
 
     #[test]
     fn go_caches_are_removed_unless_kept_or_in_use() {
-        let scratch = tempfile::tempdir().unwrap();
-        let store = Store::open(Utf8Path::from_path(scratch.path()).unwrap()).unwrap();
+        let scratch = TempDir::new();
+        let store = Store::open(&scratch).unwrap();
         let (events, caches) = (Events::none(), store.directory(".cache"));
         let left_after_removal = || {
             for name in ["go-build/aa", "go-mod-1/x", "sent/image"] {

@@ -73,22 +73,32 @@ impl Derivation {
 
     /// Returns `tops` and their transitive inputs, each once and inputs first.
     pub fn closure<'a>(tops: impl IntoIterator<Item = &'a Arc<Self>>) -> Vec<Arc<Self>> {
-        fn visit(
-            derivation: &Arc<Derivation>,
-            seen: &mut BTreeSet<StorePath>,
-            into: &mut Vec<Arc<Derivation>>,
-        ) {
-            if seen.insert(derivation.path.clone()) {
-                derivation
-                    .inputs()
-                    .iter()
-                    .for_each(|input| visit(input, seen, into));
-                into.push(Arc::clone(derivation));
-            }
+        Self::closure_without(tops, &|_| false)
+    }
+
+    /// Like [`closure`](Self::closure), but neither returns nor looks below the paths that `skip` accepts.
+    pub(super) fn closure_without<'a>(
+        tops: impl IntoIterator<Item = &'a Arc<Self>>,
+        skip: &dyn Fn(&StorePath) -> bool,
+    ) -> Vec<Arc<Self>> {
+        let (mut visited, mut closure) = (BTreeSet::new(), Vec::new());
+        let mut enter = |path: &StorePath| visited.insert(path.clone()) && !skip(path);
+        for top in tops {
+            top.visit(&mut enter, &mut closure);
         }
-        let (mut seen, mut closure) = Default::default();
-        tops.into_iter()
-            .for_each(|top| visit(top, &mut seen, &mut closure));
         closure
+    }
+
+    fn visit(
+        self: &Arc<Self>,
+        enter: &mut dyn FnMut(&StorePath) -> bool,
+        into: &mut Vec<Arc<Self>>,
+    ) {
+        if enter(&self.path) {
+            for input in self.inputs() {
+                input.visit(enter, into);
+            }
+            into.push(Arc::clone(self));
+        }
     }
 }

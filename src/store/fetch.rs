@@ -7,8 +7,9 @@ use std::thread;
 use camino::Utf8Path;
 use regent_model::event::{Event, Events};
 
-use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries};
+use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries, without_login};
 use super::error::FetchError;
+use super::schedule::join_all;
 use super::snapshot::SnapshotArchive;
 use super::{Mirrors, Sha256};
 
@@ -51,7 +52,7 @@ impl Sources {
     }
 }
 
-/// Downloads from the first mirror that has a file.
+/// Downloads from the first mirror that has a file, and from the snapshot archive if the mirrors have dropped it.
 #[derive(Debug)]
 pub(super) struct Fetcher {
     http: Http,
@@ -69,7 +70,7 @@ struct Unavailable {
 }
 
 impl Fetcher {
-    pub(super) fn new(mirrors: Mirrors) -> Result<Self, FetchError> {
+    pub(super) fn new(Sources { mirrors, snapshot }: Sources) -> Result<Self, FetchError> {
         let retries = Retries {
             attempts: ATTEMPTS,
             ..Retries::PATIENT
@@ -77,15 +78,7 @@ impl Fetcher {
         Ok(Self {
             http: Http::new(retries, None)?,
             mirrors,
-            snapshot: None,
-        })
-    }
-
-    /// A fetcher that turns to the snapshot archive for files that the mirrors have dropped.
-    pub(super) fn with(Sources { mirrors, snapshot }: Sources) -> Result<Self, FetchError> {
-        Ok(Self {
             snapshot,
-            ..Self::new(mirrors)?
         })
     }
 
@@ -114,7 +107,7 @@ impl Fetcher {
             Some(last) => FetchError::Unreachable { file, last },
             None => FetchError::Gone {
                 file,
-                mirrors: Vec::from_iter(self.mirrors.bases().map(Mirrors::told)).join(" "),
+                mirrors: Vec::from_iter(self.mirrors.bases().map(without_login)).join(" "),
                 snapshot,
             },
         })
@@ -163,7 +156,7 @@ impl Fetcher {
         let Some(archive) = &self.snapshot else {
             return Ok(Some("the snapshot archive is turned off".to_owned()));
         };
-        let name = format!("the snapshot archive {}", Mirrors::told(archive.base()));
+        let name = format!("the snapshot archive {}", without_login(archive.base()));
         let trouble = match archive.locate(&download.file, &|url| self.document(url)) {
             Err(trouble) => Some(trouble),
             Ok(urls) => match self.try_each(urls, download, out, progress)? {
@@ -263,26 +256,15 @@ fn trouble(error: DownloadError) -> String {
 /// # Errors
 /// When the mirrors cannot be reached.
 pub fn is_offered(files: &[&str]) -> Result<Vec<bool>, FetchError> {
-    let fetcher = Fetcher::new(Mirrors::of_this_machine()?)?;
+    let fetcher = Fetcher::new(Sources::of_this_machine()?)?;
     let part = files.len().div_ceil(CONCURRENT_CHECKS).max(1);
-    thread::scope(|scope| {
-        let ask = |files: &[&str]| {
-            files
-                .iter()
-                .map(|file| fetcher.is_offered(file))
-                .collect::<Result<Vec<_>, _>>()
-        };
-        let askers: Vec<_> = files
-            .chunks(part)
-            .map(|files| scope.spawn(move || ask(files)))
-            .collect();
-        let answers = askers.into_iter().map(|asker| {
-            asker
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        });
-        Ok(answers.collect::<Result<Vec<_>, _>>()?.concat())
-    })
+    let check = |files: &[&str]| -> Result<Vec<_>, _> {
+        files.iter().map(|file| fetcher.is_offered(file)).collect()
+    };
+    let answers = thread::scope(|scope| {
+        join_all(files.chunks(part).map(|it| scope.spawn(move || check(it))))
+    });
+    Ok(answers.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// The combined progress of all downloads, in bytes.

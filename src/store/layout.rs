@@ -2,12 +2,12 @@
 
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::event::Events;
 use regent_model::file::Locked;
+use regent_model::wait::Wait;
 
 use super::collect::mounted;
 use super::error::{FileError, StoreError, at};
@@ -81,9 +81,8 @@ impl Store {
     /// directory that also holds other files keeps its mode.
     fn restrict_to_owner(&self) -> Result<(), FileError> {
         let metadata = fs::metadata(&self.root).map_err(at(&self.root))?;
-        let mut permissions = metadata.permissions();
         let own = metadata.uid() == rustix::process::geteuid().as_raw();
-        if !own || permissions.mode() & 0o077 == 0 {
+        if !own || metadata.mode() & 0o077 == 0 {
             return Ok(());
         }
         let known = |name: &String| {
@@ -93,8 +92,7 @@ impl Store {
                 || name.parse::<StorePath>().is_ok()
         };
         if names(&self.root)?.iter().all(known) {
-            permissions.set_mode(0o700);
-            fs::set_permissions(&self.root, permissions).map_err(at(&self.root))?;
+            set_mode(&self.root, 0o700)?;
         }
         Ok(())
     }
@@ -227,7 +225,7 @@ impl Store {
         let directory = self.temporary(&owner)?;
         let path = super::realise::utf8(directory.path().to_owned())?;
         // It may hold setuid programs that have not been checked yet.
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).map_err(at(&path))?;
+        set_mode(&path, 0o700)?;
         Ok(Scratch {
             path,
             _directory: directory,
@@ -271,6 +269,22 @@ pub fn remove(path: &Utf8Path) -> Result<(), FileError> {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(at(path)(error)),
         _ => Ok(()),
     }
+}
+
+pub(super) fn set_mode(path: &Utf8Path, mode: u32) -> Result<(), FileError> {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(at(path))
+}
+
+/// Writes a file with a mode that does not depend on the umask.
+pub(super) fn write_file(path: &Utf8Path, content: &[u8], mode: u32) -> Result<(), FileError> {
+    fs::write(path, content).map_err(at(path))?;
+    set_mode(path, mode)
+}
+
+/// Creates a directory with a mode that does not depend on the umask.
+pub(super) fn create_directory(path: &Utf8Path) -> Result<(), FileError> {
+    fs::create_dir(path).map_err(at(path))?;
+    set_mode(path, 0o755)
 }
 
 /// Returns the sorted names in a directory. Skips names that are not UTF-8, which the store never creates.
@@ -331,31 +345,27 @@ fn wait_for(
     attempt: Attempt,
     waiting: impl FnOnce(),
 ) -> Result<Option<Locked>, FileError> {
-    let begun = Instant::now();
-    let mut waiting = Some(waiting);
-    loop {
-        if let Some(held) = try_held(lock, attempt).map_err(at(file))? {
-            return Ok(Some(held));
-        }
-        if begun.elapsed() > LOCK_TIMEOUT {
-            return Ok(None);
-        }
-        if let Some(waiting) = waiting.take() {
-            waiting();
-        }
-        thread::sleep(RETRY);
+    let wait = Wait::new(LOCK_TIMEOUT, RETRY);
+    let mut held = try_held(lock, attempt).map_err(at(file))?;
+    if held.is_none() {
+        waiting();
     }
+    while held.is_none() && wait.again_blocking() {
+        held = try_held(lock, attempt).map_err(at(file))?;
+    }
+    Ok(held)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::TempDir;
 
     /// Otherwise any user of the host could run a node's unpatched `su`.
     #[test]
     fn only_its_owner_enters_a_store() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap().join("store");
+        let scratch = TempDir::new();
+        let root = scratch.join("store");
         let mode_after = |left: Option<u32>| {
             if let Some(mode) = left {
                 fs::set_permissions(&root, fs::Permissions::from_mode(mode)).unwrap();
@@ -374,8 +384,7 @@ mod tests {
     /// `REGENT_STORE=/root regent store gc` must not empty root's `.cache`.
     #[test]
     fn foreign_directory_is_refused() {
-        let scratch = tempfile::tempdir().unwrap();
-        let home = Utf8Path::from_path(scratch.path()).unwrap();
+        let home = &*TempDir::new();
         let files = [".cache", ".tmp"].map(|name| home.join(name).join("x"));
         for file in &files {
             fs::create_dir(file.parent().unwrap()).unwrap();

@@ -23,6 +23,8 @@ mod download;
 mod encoding;
 mod error;
 mod fetch;
+#[cfg(test)]
+mod fixture;
 pub mod image;
 pub mod image_cache;
 mod layout;
@@ -43,30 +45,22 @@ mod verify;
 
 pub use binary_cache::Cache;
 pub use builder::{Build, Builder, Tool};
-pub use bundle::BundleError;
-pub use bundle::{Bundle, Extras};
+pub use bundle::{Bundle, BundleError, Extras};
 pub use collect::Collected;
 pub use derivation::Derivation;
 pub use download::DownloadError;
 pub use encoding::Encoding;
-pub use error::at;
-pub use error::{BuildError, FetchError, FileError, StoreError};
-#[cfg(test)]
-pub(crate) use fetch::Sources;
+pub use error::{BuildError, FetchError, FileError, StoreError, at};
 pub use fetch::{Download, is_offered};
 pub use image_cache::ImageCacheError;
-pub use layout::Store;
-pub use layout::{RESOLVED, remove};
+pub use layout::{RESOLVED, Store, remove};
 pub use mirror::Mirrors;
 pub use path::{StorePath, StorePathError};
 pub use regent_model::sha256::{Sha256, Sha256Error, Sha256Writer};
-pub use registry::Registration;
-pub use registry::write_atomically;
+pub use registry::{Registration, write_atomically};
 pub use sandbox::Sandboxed;
 pub use schedule::Lane;
 pub use sent::{archive, gzipped, packed};
-#[cfg(test)]
-pub(crate) use snapshot::SnapshotArchive;
 pub use substitute::{Caches, OnMiss};
 pub use tree::{Tree, normalise};
 pub use verify::{Checked, Finding};

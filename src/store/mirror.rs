@@ -7,7 +7,7 @@ use std::fs;
 use jiff::Timestamp;
 use regent_model::program;
 
-use super::download::split_login;
+use super::download::without_login;
 use super::error::FetchError;
 use super::snapshot::SnapshotArchive;
 
@@ -67,7 +67,7 @@ impl Mirrors {
 
     /// Removes the user name and password from a mirror URL, for messages.
     pub fn told(url: &str) -> String {
-        split_login(url).0
+        without_login(url)
     }
 
     /// Chooses among apt's sources. Unless one is known to be Debian's, the `public` mirrors come too. A source that only
@@ -175,31 +175,7 @@ mod tests {
 
     #[test]
     fn deb822_sources_give_the_main_archive() {
-        let text = "\
-Types: deb
-# a comment
-URIs: http://one.example/debian
- http://two.example/debian/
-Suites: trixie trixie-updates
-Components: main
-Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
-
-Types: deb
-URIs: http://one.example/debian-security
-Suites: trixie-security
-Components: main
-
-Types: deb-src
-URIs: http://source.example/debian
-Suites: trixie
-Components: main
-
-Types: deb
-Enabled: no
-URIs: http://off.example/debian
-Suites: trixie
-Components: main
-";
+        let text = include_str!("fixtures/debian.sources");
         assert_eq!(
             mirrors("debian.sources", text),
             ["http://one.example/debian", "http://two.example/debian"]
@@ -217,16 +193,7 @@ Components: main
 
     #[test]
     fn one_line_sources_give_the_main_archive() {
-        let text = "\
-# deb http://commented.example/debian trixie main
-deb [arch=amd64 signed-by=/k.gpg] https://one.example/debian/ bookworm main contrib # why
-deb http://one.example/debian-security bookworm-security main
-deb https://vendor.example/apt bookworm main
-deb-src http://source.example/debian bookworm main
-deb file:/srv/debian bookworm main
-deb http://snapshot.example/archive/debian/20260101T000000Z trixie main
-deb https://one.example/debian trixie main
-";
+        let text = include_str!("fixtures/sources.list");
         let expected = [
             "https://one.example/debian",
             "http://snapshot.example/archive/debian/20260101T000000Z",

@@ -1,8 +1,6 @@
 //! Realises derivations: downloads or builds the missing paths.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,6 +13,7 @@ use super::derivation::How;
 use super::download::{finish, partial};
 use super::error::{BuildError, FetchError, FileError, StoreError, at};
 use super::fetch::{Fetcher, Progress, Sources};
+use super::layout::set_mode;
 use super::sandbox::begin_log;
 use super::substitute::Caches;
 use super::{Derivation, Download, Registration, Store, StorePath, Tree, schedule, tree};
@@ -72,7 +71,7 @@ impl Store {
         let bytes = downloads.map(|download| download.size).sum();
         // No mirror is needed unless something has to be downloaded.
         let fetcher = if bytes > 0 {
-            Some(Fetcher::with(sources()?)?)
+            Some(Fetcher::new(sources()?)?)
         } else {
             None
         };
@@ -89,25 +88,7 @@ impl Store {
 
     /// Returns the missing derivations, each once and inputs first. Skips the inputs of paths that exist.
     pub(super) fn missing(&self, tops: &[Arc<Derivation>]) -> Vec<Arc<Derivation>> {
-        fn visit(
-            store: &Store,
-            derivation: &Arc<Derivation>,
-            seen: &mut BTreeSet<StorePath>,
-            into: &mut Vec<Arc<Derivation>>,
-        ) {
-            let path = derivation.path();
-            if seen.insert(path.clone()) && !store.has(path) {
-                derivation
-                    .inputs()
-                    .iter()
-                    .for_each(|input| visit(store, input, seen, into));
-                into.push(Arc::clone(derivation));
-            }
-        }
-        let (mut seen, mut missing) = Default::default();
-        tops.iter()
-            .for_each(|top| visit(self, top, &mut seen, &mut missing));
-        missing
+        Derivation::closure_without(tops, &|path| self.has(path))
     }
 
     /// Builds one derivation whose inputs are present.
@@ -125,23 +106,11 @@ impl Store {
             schedule::Lane::Download => &quiet,
             _ => events,
         };
-        let begun = Instant::now();
-        events.emit(Event::BuildStarted {
-            derivation: derivation.name().to_owned(),
-        });
-        let temporary = self.temporary(path)?;
-        let out = self.build_in(
-            derivation,
-            temporary.path(),
-            self.directory(".cache").as_std_path(),
-            "log",
-        )?;
-        self.register(derivation, &out)?;
-        events.emit(Event::BuildFinished {
-            derivation: derivation.name().to_owned(),
-            elapsed: begun.elapsed(),
-        });
-        Ok(())
+        let (temporary, cache) = (self.temporary(path)?, self.directory(".cache"));
+        reported(derivation.name(), events, || {
+            let out = self.build_in(derivation, temporary.path(), cache.as_std_path(), "log")?;
+            self.register(derivation, &out)
+        })
     }
 
     /// Runs the builder in the directory `temporary`, and returns where its normalised output is.
@@ -168,8 +137,7 @@ impl Store {
         };
         let run = || {
             // Unprivileged users within a build must be able to traverse it.
-            fs::set_permissions(&temporary, PermissionsExt::from_mode(0o755))
-                .map_err(at(&temporary))?;
+            set_mode(&temporary, 0o755)?;
             fs::create_dir(&build.scratch).map_err(at(&build.scratch))?;
             begin_log(&build.log)?;
             builder.build(&build)?;
@@ -257,6 +225,22 @@ impl Store {
         tree::normalise(out.as_std_path()).map_err(at(&out))?;
         self.register(derivation, &out)
     }
+}
+
+/// Runs a build between the events for its start and its success.
+pub(super) fn reported<T>(
+    name: &str,
+    events: &Events,
+    build: impl FnOnce() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    let (begun, derivation) = (Instant::now(), name.to_owned());
+    events.emit(Event::BuildStarted { derivation });
+    let built = build()?;
+    events.emit(Event::BuildFinished {
+        derivation: name.to_owned(),
+        elapsed: begun.elapsed(),
+    });
+    Ok(built)
 }
 
 fn download(derivation: &Derivation) -> Option<&Download> {

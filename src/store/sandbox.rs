@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::wait::Wait;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::process::geteuid;
 
@@ -255,15 +255,15 @@ fn open_log(path: &Utf8Path) -> Result<File, FileError> {
 
 /// Waits for `child`, and kills it and its descendants after `deadline`.
 fn wait(child: &mut Child, deadline: Duration) -> std::io::Result<Option<ExitStatus>> {
-    let begun = Instant::now();
+    let wait = Wait::new(deadline, POLL_INTERVAL);
     loop {
         match child.try_wait() {
-            Ok(None) if begun.elapsed() > deadline => {
+            Ok(None) if wait.again_blocking() => {}
+            Ok(None) => {
                 child.kill()?;
                 child.wait()?;
                 return Ok(None);
             }
-            Ok(None) => thread::sleep(POLL_INTERVAL),
             Ok(Some(status)) => return Ok(Some(status)),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -276,12 +276,13 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
+    use crate::fixture::TempDir;
 
     /// A build that fills the disk must not fail with an empty log.
     #[test]
     fn log_space_is_reserved_in_advance() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap().join("log");
+        let directory = TempDir::new();
+        let path = directory.join("log");
         begin_log(&path).unwrap();
         let log = std::fs::metadata(&path).unwrap();
         assert_eq!(log.len(), 0);

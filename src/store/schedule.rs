@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 
 use super::derivation::How;
 use super::{Derivation, StoreError, StorePath};
@@ -120,6 +120,13 @@ pub(super) fn run(
     lock(&schedule).failure.take().map_or(Ok(()), Err)
 }
 
+/// Starts all threads, and then returns their results in order. Passes a panic on.
+pub(super) fn join_all<'s, T>(threads: impl Iterator<Item = ScopedJoinHandle<'s, T>>) -> Vec<T> {
+    let started: Vec<_> = threads.collect();
+    let results: Result<_, _> = started.into_iter().map(ScopedJoinHandle::join).collect();
+    results.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
     // The schedule stays consistent even if a holder of the lock panics.
     schedule.lock().unwrap_or_else(PoisonError::into_inner)
@@ -127,44 +134,15 @@ fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Build, BuildError, Builder, Encoding};
     use super::*;
-
-    #[derive(Debug)]
-    struct Stub(Lane, Vec<Arc<Derivation>>);
-
-    impl Builder for Stub {
-        fn encode(&self, encoding: &mut Encoding) {
-            encoding.text("stub/1");
-        }
-
-        fn inputs(&self) -> Vec<Arc<Derivation>> {
-            self.1.clone()
-        }
-
-        fn lane(&self) -> Lane {
-            self.0
-        }
-
-        fn build(&self, _: &Build<'_>) -> Result<(), BuildError> {
-            Ok(())
-        }
-    }
-
-    fn stub(name: &str, lane: Lane, inputs: &[&Arc<Derivation>]) -> Arc<Derivation> {
-        Derivation::build(
-            name,
-            Stub(lane, inputs.iter().map(|input| Arc::clone(input)).collect()),
-        )
-        .unwrap()
-    }
+    use crate::fixture::fake;
 
     /// Two chains that meet: sources, binary; tree; image of both.
     fn diamond() -> Vec<Arc<Derivation>> {
-        let sources = stub("sources", Lane::Other, &[]);
-        let binary = stub("binary", Lane::Compile, &[&sources]);
-        let tree = stub("tree", Lane::Other, &[]);
-        let image = stub("image", Lane::Other, &[&binary, &tree]);
+        let sources = fake("sources", Lane::Other, &[], |_| Ok(()));
+        let binary = fake("binary", Lane::Compile, &[&sources], |_| Ok(()));
+        let tree = fake("tree", Lane::Other, &[], |_| Ok(()));
+        let image = fake("image", Lane::Other, &[&binary, &tree], |_| Ok(()));
         vec![sources, binary, tree, image]
     }
 

@@ -103,11 +103,11 @@ fn head(length: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::TempDir;
 
     #[test]
     fn failed_packing_leaves_no_file() {
-        let scratch = tempfile::tempdir().unwrap();
-        let store = Utf8Path::from_path(scratch.path()).unwrap();
+        let store = &*TempDir::new();
         packed(&store.join("missing")).unwrap_err();
         assert!(!store.join(".cache/sent/missing.part").exists());
     }

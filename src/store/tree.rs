@@ -1,7 +1,5 @@
 //! Hashes and compares file trees.
 
-use std::cmp::Ordering;
-use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufReader};
 use std::os::unix::ffi::OsStrExt;
@@ -225,23 +223,22 @@ pub fn normalise(top: &Path) -> io::Result<()> {
 }
 
 /// Visits `top` and everything below it, parents first, siblings in byte order of their names.
-fn walk(top: &Path, visit: &mut impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn walk(
+    top: &Path,
+    visit: &mut impl FnMut(&Path, &Metadata) -> io::Result<()>,
+) -> io::Result<()> {
     let metadata = fs::symlink_metadata(top)?;
     visit(top, &metadata)?;
     if metadata.is_dir() {
         let mut names = fs::read_dir(top)?
             .map(|entry| Ok(entry?.file_name()))
             .collect::<io::Result<Vec<_>>>()?;
-        names.sort_by(|a, b| bytewise(a, b));
+        names.sort();
         for name in names {
             walk(&top.join(name), visit)?;
         }
     }
     Ok(())
-}
-
-fn bytewise(a: &OsStr, b: &OsStr) -> Ordering {
-    a.as_bytes().cmp(b.as_bytes())
 }
 
 /// Returns the location of an entry. Joining the top's empty path would add a slash.
@@ -252,7 +249,7 @@ pub(super) fn join(top: &Path, entry: &Entry) -> PathBuf {
     }
 }
 
-fn below(top: &Path, path: &Path) -> PathBuf {
+pub(super) fn below(top: &Path, path: &Path) -> PathBuf {
     path.strip_prefix(top).unwrap_or(path).to_path_buf()
 }
 
@@ -334,10 +331,7 @@ mod tests {
     fn equal_trees_are_equal_whatever_their_times_and_places() {
         let (one, two) = (sample(), sample());
         fs::write(two.path().join("a.txt"), "").unwrap();
-        let (left, right) = (
-            Tree::read(one.path()).unwrap(),
-            Tree::read(two.path()).unwrap(),
-        );
+        let [left, right] = [&one, &two].map(|top| Tree::read(top.path()).unwrap());
         assert_eq!(left.hash(), right.hash());
         assert_eq!((left.entries(), left.bytes()), (6, 7));
         assert_eq!(left.first_difference(&right), None);
@@ -361,10 +355,7 @@ mod tests {
         for (path, change) in changes {
             let (one, two) = (sample(), sample());
             change(two.path()).unwrap();
-            let (left, right) = (
-                Tree::read(one.path()).unwrap(),
-                Tree::read(two.path()).unwrap(),
-            );
+            let [left, right] = [&one, &two].map(|top| Tree::read(top.path()).unwrap());
             assert_ne!(left.hash(), right.hash(), "{path}");
             assert_eq!(left.first_difference(&right).unwrap(), Path::new(path));
             assert_ne!(

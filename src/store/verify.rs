@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
-use regent_model::event::{Event, Events};
+use regent_model::event::Events;
 
 use super::error::{StoreError, at};
+use super::fetch::Progress;
+use super::realise::reported;
 use super::{Derivation, Lane, Store, StorePath, Tree, normalise};
 
 /// The result of verifying one path.
@@ -37,23 +38,15 @@ impl Store {
     pub fn verify(&self, events: &Events) -> Result<Vec<Finding>, StoreError> {
         let _exclusive = self.hold(true, events)?;
         let registrations = self.list()?;
-        let total = registrations
-            .iter()
-            .map(|registration| registration.bytes)
-            .sum();
-        let mut done = 0;
+        let total = registrations.iter().map(|it| it.bytes).sum();
+        let progress = Progress::new("verify the store", total, events);
         let mut findings = Vec::new();
         for registration in registrations {
             let sound = self.is_sound(&registration.path);
             if !sound {
                 self.discard(&registration.path)?;
             }
-            done += registration.bytes;
-            events.emit(Event::Progress {
-                what: "verify the store".into(),
-                done,
-                total,
-            });
+            progress.add(registration.bytes);
             findings.push(Finding {
                 path: registration.path,
                 sound,
@@ -104,8 +97,12 @@ impl Store {
         let temporary = self.temporary(last.path())?;
         let cache = temporary.path().join("cache");
         std::fs::create_dir(&cache).map_err(at(&cache))?;
-        let check = |derivation| self.check_one(derivation, temporary.path(), &cache, events);
-        builds.iter().map(|derivation| check(derivation)).collect()
+        let check = |derivation: &Arc<Derivation>| {
+            reported(&format!("{} again", derivation.name()), events, || {
+                self.check_one(derivation, temporary.path(), &cache)
+            })
+        };
+        builds.iter().map(check).collect()
     }
 
     fn check_one(
@@ -113,22 +110,12 @@ impl Store {
         derivation: &Derivation,
         temporary: &Path,
         cache: &Path,
-        events: &Events,
     ) -> Result<Checked, StoreError> {
-        let begun = Instant::now();
-        let name = format!("{} again", derivation.name());
-        events.emit(Event::BuildStarted {
-            derivation: name.clone(),
-        });
         let temporary = tempfile::tempdir_in(temporary).map_err(at(temporary))?;
         let out = self.build_in(derivation, temporary.path(), cache, "check.log")?;
         let again = Tree::read(out.as_std_path()).map_err(at(&out))?;
         let output = self.output(derivation.path());
         let first = Tree::read(output.as_std_path()).map_err(at(&output))?;
-        events.emit(Event::BuildFinished {
-            derivation: name,
-            elapsed: begun.elapsed(),
-        });
         Ok(Checked {
             path: derivation.path().clone(),
             first_difference: first.first_difference(&again),

@@ -14,30 +14,17 @@ use serde_json::{Value, json};
 use super::catalogue::Catalogue;
 use super::zstd::Zstd;
 use super::*;
-use crate::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError, Tree};
+use crate::fixture::{TempDir, fake};
+use crate::{Lane, Store, StoreError, Tree};
 
-/// A builder that runs a function on its output path.
-#[derive(Debug)]
-struct Made(fn(&Utf8Path) -> io::Result<()>);
-
-impl Builder for Made {
-    fn encode(&self, _: &mut Encoding) {}
-
-    fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        (self.0)(&build.out).unwrap();
-        Ok(())
-    }
-}
+/// Creates the output of a store path.
+type Make = fn(&Utf8Path) -> io::Result<()>;
 
 #[test]
 fn a_bundle_of_97d9e291_is_imported() {
     let sample = Sample::small();
-    let released = "/../../tests/fixtures/released/97d9e291/small.bundle";
-    fs::copy(
-        format!("{}{released}", env!("CARGO_MANIFEST_DIR")),
-        &sample.file,
-    )
-    .unwrap();
+    let released = Utf8Path::new(regent_testing::CHECKOUT).join("tests/fixtures/released");
+    fs::copy(released.join("97d9e291/small.bundle"), &sample.file).unwrap();
     assert_eq!(sample.import().unwrap(), sample.paths);
     assert_eq!(
         sample.to.tree_hashes(&sample.paths).unwrap(),
@@ -47,7 +34,7 @@ fn a_bundle_of_97d9e291_is_imported() {
 
 /// Two stores, and a bundle of the first one's paths.
 struct Sample {
-    directory: tempfile::TempDir,
+    directory: TempDir,
     from: Store,
     to: Store,
     paths: Vec<StorePath>,
@@ -55,17 +42,16 @@ struct Sample {
 }
 
 impl Sample {
-    fn of(builders: Vec<Made>) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let top = Utf8Path::from_path(directory.path()).unwrap();
-        let [from, to] = ["from", "to"].map(|name| Store::open(&top.join(name)).unwrap());
+    fn of(builders: Vec<Make>) -> Self {
+        let directory = TempDir::new();
+        let [from, to] = ["from", "to"].map(|name| Store::open(&directory.join(name)).unwrap());
         let build = |(number, builder)| {
-            let derivation = Derivation::build(&format!("part-{number}"), builder).unwrap();
+            let derivation = fake(&format!("part-{number}"), Lane::Other, &[], builder);
             from.realise(&derivation, &Events::none()).unwrap();
             derivation.path().clone()
         };
         let paths: Vec<_> = builders.into_iter().enumerate().map(build).collect();
-        let (file, all) = (top.join("bundle"), paths.iter().cloned().collect());
+        let (file, all) = (directory.join("bundle"), paths.iter().cloned().collect());
         from.pack(&all, Extras::default(), &file, &Events::none())
             .unwrap();
         Self {
@@ -79,11 +65,11 @@ impl Sample {
 
     /// One path with the entries ``, `a`, `a/file` and `link`.
     fn small() -> Self {
-        Self::of(vec![Made(|out| {
+        Self::of(vec![|out| {
             fs::create_dir_all(out.join("a"))?;
             fs::write(out.join("a/file"), "content")?;
             symlink("../../../..", out.join("link"))
-        })])
+        }])
     }
 
     fn import(&self) -> Result<Vec<StorePath>, StoreError> {
@@ -113,11 +99,11 @@ impl Sample {
         zstd.finish().unwrap();
     }
 
-    /// Asserts that importing fails with `said`, and creates nothing but lock files.
+    /// Asserts that importing fails with `reason`, and creates nothing but lock files.
     #[track_caller]
-    fn assert_refused(&self, said: &str) {
+    fn assert_refused(&self, reason: &str) {
         let files = || {
-            let all = Tree::read(self.directory.path()).unwrap().entries;
+            let all = Tree::read(self.directory.as_std_path()).unwrap().entries;
             Vec::from_iter(
                 all.into_iter()
                     .filter(|it| !it.path.starts_with("to/.locks")),
@@ -125,7 +111,7 @@ impl Sample {
         };
         let before = files();
         let error = chain(&self.import().unwrap_err());
-        assert!(error.contains(said), "{said}: {error}");
+        assert!(error.contains(reason), "{reason}: {error}");
         assert_eq!(files(), before);
     }
 }
@@ -171,7 +157,7 @@ fn a_tree_arrives_with_its_attributes_links_and_holes() {
     if regent_testing::skipped::without_root() {
         return;
     }
-    let sample = Sample::of(vec![Made(odd_tree), Made(|out| fs::write(out, "binary"))]);
+    let sample = Sample::of(vec![odd_tree, |out| fs::write(out, "binary")]);
     assert_eq!(sample.import().unwrap().len(), 2);
     assert_eq!(sample.to.list().unwrap(), sample.from.list().unwrap());
     let findings = sample.to.verify(&Events::none()).unwrap();
@@ -190,7 +176,7 @@ fn a_tree_arrives_with_its_attributes_links_and_holes() {
 #[test]
 fn a_hostile_catalogue_is_refused_before_anything_is_written() {
     let link = json!({"symlink": "/tmp"});
-    for (pointer, value, said) in [
+    for (pointer, value, reason) in [
         ("/path", json!("../escape"), "not a store path"),
         ("/entries/2/path", json!("a/../../../../x"), "leads out"),
         ("/entries/2/path", json!("/tmp/x"), "leads out"),
@@ -207,48 +193,33 @@ fn a_hostile_catalogue_is_refused_before_anything_is_written() {
     ] {
         let sample = Sample::small();
         sample.edit(|it, _| *it["paths"][0].pointer_mut(pointer).unwrap() = value);
-        sample.assert_refused(said);
+        sample.assert_refused(reason);
     }
 }
 
 #[test]
 fn a_damaged_file_is_refused_and_leaves_nothing() {
-    type Damage = fn(&Sample);
-    let damages: [(Damage, &str); 7] = [
-        (
-            |it| it.edit(|_, contents| contents[0] ^= 1),
-            "a file has the hash",
-        ),
-        (
-            |it| it.edit(|_, contents| contents.truncate(3)),
-            "truncated",
-        ),
-        (
-            |it| it.edit(|_, contents| contents.push(0)),
-            "after its end",
-        ),
-        (
-            |it| it.write(&[&MAGIC[..], &[0xff; 8]].concat()),
-            "the limit is 64 MiB",
-        ),
-        (|it| it.write(b"regent-bundle/2\n"), "newer regent"),
-        (
-            |it| fs::write(&it.file, "<html>").unwrap(),
-            "not a regent bundle",
-        ),
-        (
-            |it| {
-                let bytes = fs::read(&it.file).unwrap();
-                fs::write(&it.file, &bytes[..bytes.len() - 1]).unwrap();
-            },
-            "truncated",
-        ),
-    ];
-    for (damage, said) in damages {
+    let refused = |reason: &str, damage: fn(&Sample)| {
         let sample = Sample::small();
         damage(&sample);
-        sample.assert_refused(said);
-    }
+        sample.assert_refused(reason);
+    };
+    refused("a file has the hash", |it| {
+        it.edit(|_, contents| contents[0] ^= 1);
+    });
+    refused("truncated", |it| it.edit(|_, bytes| bytes.truncate(3)));
+    refused("after its end", |it| it.edit(|_, bytes| bytes.push(0)));
+    refused("the limit is 64 MiB", |it| {
+        it.write(&[&MAGIC[..], &[0xff; 8]].concat());
+    });
+    refused("newer regent", |it| it.write(b"regent-bundle/2\n"));
+    refused("not a regent bundle", |it| {
+        fs::write(&it.file, "<html>").unwrap();
+    });
+    refused("truncated", |it| {
+        let bytes = fs::read(&it.file).unwrap();
+        fs::write(&it.file, &bytes[..bytes.len() - 1]).unwrap();
+    });
 }
 
 #[test]

@@ -35,15 +35,15 @@ impl Zstd {
     /// Closes the pipe, and waits for the process. The error has its message.
     pub(super) fn finish(&mut self) -> io::Result<()> {
         drop((self.0.stdin.take(), self.0.stdout.take()));
-        let mut said = String::new();
+        let mut stderr = String::new();
         if let Some(mut errors) = self.0.stderr.take() {
-            errors.read_to_string(&mut said)?;
+            errors.read_to_string(&mut stderr)?;
         }
         match self.0.wait()? {
             status if status.success() => Ok(()),
-            _ if said.contains("No space left") => Err(io::ErrorKind::StorageFull.into()),
+            _ if stderr.contains("No space left") => Err(io::ErrorKind::StorageFull.into()),
             status => {
-                let last = said.rsplit(": ").next().map(str::trim);
+                let last = stderr.rsplit(": ").next().map(str::trim);
                 let last = last.filter(|last| !last.is_empty());
                 let last = last.map_or_else(|| status.to_string(), str::to_owned);
                 Err(io::Error::other(format!("zstd: {last}")))

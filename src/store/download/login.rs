@@ -10,7 +10,7 @@ use super::DownloadError;
 
 /// `user:password`.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Login(Vec<u8>);
+pub(super) struct Login(Vec<u8>);
 
 impl Login {
     /// Returns the value of the `Authorization` header.
@@ -26,7 +26,7 @@ impl fmt::Debug for Login {
 }
 
 /// Splits a URL into the same URL without a login, and the login.
-pub(crate) fn split_login(url: &str) -> (String, Option<Login>) {
+pub(super) fn split_login(url: &str) -> (String, Option<Login>) {
     let split = || {
         let (scheme, rest) = url.split_once("://")?;
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -36,6 +36,11 @@ pub(crate) fn split_login(url: &str) -> (String, Option<Login>) {
         Some((format!("{scheme}://{host}{path}"), Some(Login(login))))
     };
     split().unwrap_or_else(|| (url.to_owned(), None))
+}
+
+/// Returns a URL without its login, for messages.
+pub(crate) fn without_login(url: &str) -> String {
+    split_login(url).0
 }
 
 /// The `machine` entries of a netrc file. A `default` entry is ignored: it would send one login to every server.

@@ -3,12 +3,15 @@
 use std::cell::RefCell;
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use regent_model::event::chain;
 use regent_testing::http::{Reply, Request, Server};
 
+use super::request::retry_after;
 use super::*;
+use crate::fixture::TempDir;
 
 const BODY: &str = "0123456789";
 
@@ -19,16 +22,16 @@ const FAST: Retries = Retries {
 };
 
 struct Bench {
-    _scratch: tempfile::TempDir,
+    _scratch: TempDir,
     part: Utf8PathBuf,
     http: Http,
 }
 
 impl Bench {
     fn new() -> Self {
-        let scratch = tempfile::tempdir().unwrap();
+        let scratch = TempDir::new();
         Self {
-            part: Utf8Path::from_path(scratch.path()).unwrap().join("part"),
+            part: scratch.join("part"),
             _scratch: scratch,
             http: Http::new(FAST, None).unwrap(),
         }
@@ -82,8 +85,8 @@ fn a_truncated_file_is_an_error_and_the_next_run_resumes_it() {
     let short = Server::answering(|_| Reply::new(200, "0123").with("Content-Length", 10));
     let error = bench.get(short.base()).unwrap_err();
     assert!(!error.is_unreachable());
-    let said = error.to_string();
-    assert!(said.contains("truncated: it ended after 4 of 10"), "{said}");
+    let text = error.to_string();
+    assert!(text.contains("truncated: it ended after 4 of 10"), "{text}");
 
     let good = Server::answering(|it| ranged(it, 10));
     bench.get(good.base()).unwrap();
@@ -169,9 +172,9 @@ fn bad_answers_fail_at_once_and_leave_no_file() {
         let (bench, server) = (Bench::new(), Server::answering(answer));
         let base = server.base().replace("://", "://ada:secret@");
         let error = bench.get(&base).unwrap_err();
-        let said = format!("{} {error:?}", chain(&error));
-        assert!(said.contains(cause) && !said.contains("secret"), "{said}");
-        assert!(!error.is_unreachable(), "{said}");
+        let text = format!("{} {error:?}", chain(&error));
+        assert!(text.contains(cause) && !text.contains("secret"), "{text}");
+        assert!(!error.is_unreachable(), "{text}");
         assert_eq!((server.requests().len(), bench.content()), (1, None));
     }
 }
@@ -206,8 +209,8 @@ fn a_login_follows_redirects_only_within_its_origin() {
 #[test]
 fn a_redirect_loop_ends() {
     let server = Server::answering(|_| Reply::new(302, "").with("Location", "/file?token=secret"));
-    let said = Bench::new().get(server.base()).unwrap_err().to_string();
-    assert!(said.ends_with("/file: it redirects too often"), "{said}");
+    let text = Bench::new().get(server.base()).unwrap_err().to_string();
+    assert!(text.ends_with("/file: it redirects too often"), "{text}");
 }
 
 #[test]
@@ -218,15 +221,15 @@ fn progress_is_reported_and_ends_at_the_total() {
         limit: 1 << 30,
     };
     let server = Server::answering(move |_| Reply::new(200, &body));
-    let (bench, seen) = (Bench::new(), RefCell::new(Vec::new()));
-    let progress = |done, total| seen.borrow_mut().push((done, total));
+    let (bench, reports) = (Bench::new(), RefCell::new(Vec::new()));
+    let progress = |done, total| reports.borrow_mut().push((done, total));
     let done = bench
         .http
         .file(server.base(), expected, &bench.part, &progress);
     done.unwrap();
-    let seen = seen.into_inner();
-    assert_eq!(seen.len(), 3, "{seen:?}");
-    assert_eq!(seen[2], (5 << 19, Some(5 << 19)));
+    let reports = reports.into_inner();
+    assert_eq!(reports.len(), 3, "{reports:?}");
+    assert_eq!(reports[2], (5 << 19, Some(5 << 19)));
 }
 
 #[test]

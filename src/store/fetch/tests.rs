@@ -1,57 +1,27 @@
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use regent_testing::http::{Reply, Server};
 
 use super::*;
+use crate::fixture::TempDir;
 
-/// A mirror on the loopback interface that gives every request the same answer, and counts them.
-struct Mirror {
-    base: String,
-    asked: Arc<AtomicUsize>,
+/// A mirror that gives every request the same answer.
+fn mirror(status: u16, body: &'static [u8]) -> Server {
+    Server::answering(move |_| Reply::new(status, body))
 }
 
-impl Mirror {
-    fn answering(status: &'static str, length: usize, body: &'static [u8]) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let base = format!("http://{}/debian", listener.local_addr().unwrap());
-        let asked = Arc::new(AtomicUsize::new(0));
-        let counter = Arc::clone(&asked);
-        thread::spawn(move || {
-            for stream in listener.incoming() {
-                let mut stream = stream.unwrap();
-                let lines = BufReader::new(stream.try_clone().unwrap()).lines();
-                lines
-                    .map_while(Result::ok)
-                    .take_while(|line| !line.is_empty())
-                    .for_each(drop);
-                counter.fetch_add(1, Ordering::Relaxed);
-                let head = format!(
-                    "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
-                );
-                // The client may have closed the connection already.
-                let _ = stream
-                    .write_all(head.as_bytes())
-                    .and_then(|()| stream.write_all(body));
-            }
-        });
-        Self { base, asked }
-    }
-
-    fn asked(&self) -> usize {
-        self.asked.load(Ordering::Relaxed)
-    }
+fn requests(mirror: &Server) -> usize {
+    mirror.requests().len()
 }
 
 const BODY: &[u8] = b"package";
 
 fn fetcher(bases: &[&str]) -> Fetcher {
-    Fetcher::new(Mirrors::new(bases.iter().copied()).unwrap()).unwrap()
+    let (mirrors, snapshot) = (Mirrors::new(bases.iter().copied()).unwrap(), None);
+    Fetcher::new(Sources { mirrors, snapshot }).unwrap()
 }
 
 fn fetch(bases: &[&str]) -> (Result<(), FetchError>, Option<Vec<u8>>) {
-    let directory = tempfile::tempdir().unwrap();
-    let out = Utf8Path::from_path(directory.path()).unwrap().join("out");
+    let directory = TempDir::new();
+    let out = directory.join("out");
     let download = Download {
         file: "pool/p.deb".into(),
         size: BODY.len() as u64,
@@ -65,28 +35,25 @@ fn fetch(bases: &[&str]) -> (Result<(), FetchError>, Option<Vec<u8>>) {
 
 #[test]
 fn the_first_mirror_that_has_a_file_is_enough() {
-    let absent = Mirror::answering("404 Not Found", 0, b"");
-    let good = Mirror::answering("200 OK", BODY.len(), BODY);
-    let never = Mirror::answering("200 OK", BODY.len(), BODY);
-    let (result, content) = fetch(&[&absent.base, &good.base, &never.base]);
+    let absent = mirror(404, b"");
+    let good = mirror(200, BODY);
+    let never = mirror(200, BODY);
+    let (result, content) = fetch(&[absent.base(), good.base(), never.base()]);
     result.unwrap();
     assert_eq!(content.as_deref(), Some(BODY));
-    assert_eq!([absent.asked(), good.asked(), never.asked()], [1, 1, 0]);
+    assert_eq!([&absent, &good, &never].map(requests), [1, 1, 0]);
 }
 
 #[test]
 fn file_missing_from_every_mirror_names_the_fixes() {
-    let absent = [
-        Mirror::answering("404 Not Found", 0, b""),
-        Mirror::answering("410 Gone", 0, b""),
-    ];
-    let error = fetch(&[&absent[0].base, &absent[1].base]).0.unwrap_err();
+    let absent = [mirror(404, b""), mirror(410, b"")];
+    let error = fetch(&[absent[0].base(), absent[1].base()]).0.unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, FetchError::Gone { .. }), "{text}");
     for part in [
         "pool/p.deb",
-        &absent[0].base,
-        &absent[1].base,
+        absent[0].base(),
+        absent[1].base(),
         "regent lock --update",
         "REGENT_DEBIAN_MIRRORS",
     ] {
@@ -96,22 +63,22 @@ fn file_missing_from_every_mirror_names_the_fixes() {
 
 #[test]
 fn wrong_content_is_rejected() {
-    let wrong = Mirror::answering("200 OK", 7, b"PACKAGE");
-    let long = Mirror::answering("200 OK", 11, b"package and");
-    for bases in [[wrong.base.as_str()], [long.base.as_str()]] {
+    let wrong = mirror(200, b"PACKAGE");
+    let long = mirror(200, b"package and");
+    for bases in [[wrong.base()], [long.base()]] {
         let error = fetch(&bases).0.unwrap_err();
         assert!(matches!(error, FetchError::Mismatch { .. }), "{error}");
     }
-    let good = Mirror::answering("200 OK", BODY.len(), BODY);
-    fetch(&[&wrong.base, &good.base]).0.unwrap();
+    let good = mirror(200, BODY);
+    fetch(&[wrong.base(), good.base()]).0.unwrap();
 }
 
 #[test]
 fn transient_failures_are_retried_then_reported() {
-    let short = Mirror::answering("200 OK", BODY.len(), b"pack");
-    let ill = Mirror::answering("503 Service Unavailable", 0, b"");
-    let error = fetch(&[&short.base, &ill.base]).0.unwrap_err();
-    assert_eq!([short.asked(), ill.asked()], [ATTEMPTS as usize; 2]);
+    let short = Server::answering(|_| Reply::new(200, "pack").with("Content-Length", BODY.len()));
+    let ill = mirror(503, b"");
+    let error = fetch(&[short.base(), ill.base()]).0.unwrap_err();
+    assert_eq!([&short, &ill].map(requests), [ATTEMPTS as usize; 2]);
     assert!(
         matches!(&error, FetchError::Unreachable { last, .. } if last.contains("503")),
         "{error}"
@@ -121,28 +88,25 @@ fn transient_failures_are_retried_then_reported() {
 /// A server error must not be reported as a missing file, which would advise updating the lock file.
 #[test]
 fn failing_mirror_does_not_count_as_missing_file() {
-    let ill = Mirror::answering("503 Service Unavailable", 0, b"");
-    let absent = Mirror::answering("404 Not Found", 0, b"");
-    let good = Mirror::answering("200 OK", BODY.len(), BODY);
+    let ill = mirror(503, b"");
+    let absent = mirror(404, b"");
+    let good = mirror(200, BODY);
     let offered = |bases: &[&str]| fetcher(bases).is_offered("pool/p.deb");
-    let error = offered(&[&ill.base, &absent.base]).unwrap_err();
+    let error = offered(&[ill.base(), absent.base()]).unwrap_err();
     assert!(error.to_string().contains("503"), "{error}");
-    assert!(!offered(&[&absent.base]).unwrap());
-    assert!(offered(&[&ill.base, &good.base]).unwrap());
+    assert!(!offered(&[absent.base()]).unwrap());
+    assert!(offered(&[ill.base(), good.base()]).unwrap());
 }
 
 /// apt's sources may contain a password, and errors end up in CI logs.
 #[test]
 fn mirror_password_is_redacted() {
-    let (absent, other) = (
-        Mirror::answering("404 Not Found", 0, b""),
-        Mirror::answering("200 OK", BODY.len(), b"another"),
-    );
-    let named = |mirror: &Mirror| mirror.base.replace("://", "://ada:secret@");
+    let (absent, other) = (mirror(404, b""), mirror(200, b"another"));
+    let named = |mirror: &Server| mirror.base().replace("://", "://ada:secret@");
     for base in [named(&absent), named(&other)] {
-        let said = fetch(&[&base]).0.unwrap_err().to_string();
-        assert!(said.contains("http://127.0.0.1:"), "{said}");
-        assert!(!said.contains("secret"), "{said}");
+        let message = fetch(&[&base]).0.unwrap_err().to_string();
+        assert!(message.contains("http://127.0.0.1:"), "{message}");
+        assert!(!message.contains("secret"), "{message}");
     }
     assert_eq!(Mirrors::told("https://a:b@c"), "https://c");
     assert_eq!(Mirrors::told("https://c/d@e"), "https://c/d@e");

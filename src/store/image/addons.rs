@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -17,9 +17,10 @@ use super::link::link_tree;
 use super::lock::{Lock, Purpose};
 use super::node_image::ImageError;
 use super::oci::OciImage;
-use super::parts::{archive_name, binaries, packages};
-use super::recipe::{self, KubernetesRecipe, ModuleRecipe};
+use super::parts::{archive_name, binaries, binary_in, packages};
+use super::recipe::{self, ModuleRecipe};
 use super::selection::Selector;
+use crate::layout::set_mode;
 use crate::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
 
 const RECIPES: &str = "addons.json";
@@ -78,34 +79,17 @@ pub(crate) fn addon_images(lock: &Lock, plan: &Plan) -> Result<Vec<AddonImage>, 
 /// Derives the images of every add-on.
 pub fn all_addon_images(lock: &Lock) -> Result<Vec<AddonImage>, ImageError> {
     let Recipes { modules, images } = recipe::parse(RECIPES)?;
-    let modules = KubernetesRecipe {
-        modules,
-        node: Vec::new(),
-        cni_plugins: Vec::new(),
-        images: Vec::new(),
-    };
-    let binaries = binaries(lock, &modules)?;
+    let binaries = binaries(lock, &modules, Architecture::Amd64)?;
     let (busybox, firewall) = (busybox(lock)?, firewall(lock)?);
     let image = |(reference, recipe): (String, Recipe)| {
-        let files = recipe.files.into_iter().map(|(path, binary)| {
-            let built = binaries.get(&binary).cloned();
-            Ok((path, built.ok_or(ImageError::Unbuilt { binary })?))
+        let files = recipe.files.into_iter();
+        let files = files.map(|(path, binary)| Ok((path, binary_in(&binaries, &binary)?)));
+        let files = files.collect::<Result<_, ImageError>>()?;
+        let mut image = OciImage::new(&reference, files, Architecture::Amd64);
+        image.base = recipe.base.map(|base| match base {
+            Base::Busybox => Arc::clone(&busybox),
+            Base::Firewall => Arc::clone(&firewall),
         });
-        let files: Vec<_> = files.collect::<Result<_, ImageError>>()?;
-        let first = files.first().map(|(path, _)| format!("/{path}"));
-        let image = OciImage {
-            reference: reference.clone(),
-            entrypoint: first.into_iter().collect(),
-            base: recipe.base.map(|base| match base {
-                Base::Busybox => Arc::clone(&busybox),
-                Base::Firewall => Arc::clone(&firewall),
-            }),
-            files,
-            ca_bundle: None,
-            user: None,
-            binds_low_ports: false,
-            architecture: Architecture::Amd64,
-        };
         Ok(AddonImage {
             archive: Derivation::build(&archive_name(&reference), image)?,
             reference,
@@ -177,8 +161,7 @@ impl Builder for Busybox {
         let (bin, tmp) = (build.out.join("bin"), build.out.join("tmp"));
         for (directory, mode) in [(&bin, 0o755), (&tmp, 0o1777)] {
             fs::create_dir_all(directory).map_err(at(directory))?;
-            let mode = PermissionsExt::from_mode(mode);
-            fs::set_permissions(directory, mode).map_err(at(directory))?;
+            set_mode(directory, mode)?;
         }
         let busybox = build.input(&self.package).join("usr/bin/busybox");
         fs::copy(&busybox, bin.join("busybox")).map_err(at(&busybox))?;
@@ -245,10 +228,7 @@ mod tests {
 
     use super::super::embedded;
     use super::*;
-
-    fn lock() -> Lock {
-        Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap()
-    }
+    use crate::fixture::lock;
 
     #[test]
     fn plans_and_recipes_name_the_same_images() {

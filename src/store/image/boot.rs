@@ -34,9 +34,7 @@ impl Boot {
     /// # Errors
     /// When the lock file does not fit the recipe.
     pub(super) fn derive(lock: &Lock, recipe: &DebianRecipe) -> Result<Self, ImageError> {
-        if let Some(problem) = lock.problems(recipe).into_iter().next() {
-            return Err(ImageError::Lock { problem });
-        }
+        lock.require(recipe)?;
         // A missing kernel was already reported as a lock file problem.
         let release = lock.kernel_release(recipe).unwrap_or_default().to_owned();
         let unpacked = Unpacked {
@@ -164,30 +162,31 @@ mod tests {
     use regent_model::event::Events;
     use regent_testing::skipped;
 
-    use super::super::stub::Stub;
     use super::*;
     use crate::Store;
+    use crate::fixture::{TempDir, stub};
 
     #[test]
     fn an_initrd_holds_its_first_process_busybox_and_drivers() {
         if skipped::without_root() {
             return;
         }
-        let packages = Stub(&[
+        let files = &[
             // Imitates `busybox unxz -c FILE`.
             (BUSYBOX, "#!/bin/sh\nsed s/compressed/plain/ \"$3\""),
             (
                 "usr/lib/modules/6.1/kernel/drivers/block/virtio_blk.ko.xz",
                 "compressed driver",
             ),
-        ]);
+        ];
+        let packages = stub("boot-packages", files);
         let initrd = Initrd {
-            packages: packages.derivation("boot-packages"),
+            packages,
             release: "6.1".into(),
         };
         let initrd = Derivation::build("initrd", initrd).unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(Utf8Path::from_path(directory.path()).unwrap()).unwrap();
+        let directory = TempDir::new();
+        let store = Store::open(&directory).unwrap();
         let bytes = fs::read(store.realise(&initrd, &Events::none()).unwrap()).unwrap();
         let text = String::from_utf8_lossy(&bytes);
         let at = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("no {needle:?}"));

@@ -13,14 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use super::components::Components;
 use super::embedded;
-use super::golang::{GoToolchain, module_cache};
+use super::golang::module_cache;
 use super::lock::LockError;
 use super::new_version::{NewVersionError, Sources, lock_module, run};
 use super::node_image::ImageError;
+use super::parts::toolchain;
 use super::pins::Pins;
 use super::recipe;
 use super::selection::Selector;
-use crate::{Derivation, Store, at};
+use crate::{Store, at};
 
 /// The timeout of one Go command. The slowest downloads about 500 MiB.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -108,10 +109,9 @@ pub(crate) fn ensure(
     }
     // This needs no toolchain, so a mistyped version fails at once.
     check_published(version).map_err(Box::new)?;
-    let locked = Selector::new(store).select()?.lock.go;
+    let lock = Selector::new(store).select()?.lock;
     let store = Store::open(store)?;
-    let toolchain = Derivation::build(&format!("go-{}", locked.version), GoToolchain(locked))?;
-    let toolchain = store.realise(&toolchain, events)?;
+    let toolchain = store.realise(&toolchain(&lock)?, events)?;
     let _no_collection = store.hold(false, events)?;
     resolve(version, &toolchain, &store.root().join(".cache"), events).map_err(Box::new)?;
     events.note(format!("pinned Kubernetes {version} in regent.lock"));
@@ -177,9 +177,9 @@ fn check_published(version: KubernetesVersion) -> Result<(), NewVersionError> {
 }
 
 /// A proxy answers 404 or 410 for a version that does not exist (<https://go.dev/ref/mod#goproxy-protocol>).
-fn is_not_found(said: &str) -> bool {
+fn is_not_found(stderr: &str) -> bool {
     let words = [": 404", ": 410", "unknown revision", "no such file"];
-    words.iter().any(|words| said.contains(words))
+    words.iter().any(|words| stderr.contains(words))
 }
 
 /// The newest patch release of a minor version that the Go module proxy lists.
@@ -274,11 +274,11 @@ mod tests {
             .unwrap();
         let store = Store::open(store).unwrap();
         let binary = store.realise(kubeadm, &events).unwrap();
-        let said = Command::new(&binary)
+        let output = Command::new(&binary)
             .args(["version", "-o", "short"])
             .output()
             .unwrap();
-        assert_eq!(said.stdout, b"v1.37.3\n");
+        assert_eq!(output.stdout, b"v1.37.3\n");
 
         // The binary names the same components as its sources.
         let from_sources = Components::of(version).unwrap();

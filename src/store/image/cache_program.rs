@@ -5,25 +5,17 @@ use std::sync::Arc;
 
 use regent_model::config::Architecture;
 
-use super::golang::{GoBinary, GoModules, GoToolchain};
 use super::lock::Lock;
 use super::node_image::ImageError;
+use super::parts::{binaries, binary_in};
+use super::recipe::ModuleRecipe;
 use crate::Derivation;
 
 const MODULE: &str = "image-cache";
 
 /// Derives the program. It runs on the host, and is no part of a node image.
 pub fn cache_program(lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
-    let toolchain = GoToolchain(lock.go.clone());
-    let toolchain = Derivation::build(&format!("go-{}", lock.go.version), toolchain)?;
-    let modules = GoModules::new(&toolchain, MODULE)?;
-    let binary = GoBinary {
-        toolchain,
-        modules: Derivation::build(&format!("go-modules-{MODULE}"), modules)?,
-        package: ".".to_owned(),
-        tags: Vec::new(),
-        variables: BTreeMap::new(),
-        architecture: Architecture::Amd64,
-    };
-    Ok(Derivation::build(&format!("{MODULE}-1"), binary)?)
+    let module = ModuleRecipe::own(MODULE);
+    let modules = BTreeMap::from([(MODULE.to_owned(), module)]);
+    binary_in(&binaries(lock, &modules, Architecture::Amd64)?, MODULE)
 }

@@ -80,12 +80,12 @@ fn invalid(source: serde_json::Error) -> LockError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::TempDir;
     use crate::{Sha256, StorePath};
 
     #[test]
     fn merging_adds_missing_pins_and_keeps_its_own() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let directory = &*TempDir::new();
         let pin = |name: &str, content: &[u8]| {
             let path = StorePath::new(Sha256::of(b""), name).unwrap();
             (path, Sha256::of(content))

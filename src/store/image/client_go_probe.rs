@@ -12,7 +12,7 @@ use regent_model::plan::Plan;
 use super::lock::Lock;
 use super::node_image::{ImageError, NodeImage};
 use super::oci::OciImage;
-use super::parts::binaries_for;
+use super::parts::{binaries, binary_in};
 use super::recipe::{self, ModuleRecipe};
 use super::selection::Selector;
 use crate::{Derivation, Store};
@@ -36,22 +36,11 @@ impl ClientGoProbe {
     /// Derives the image. Builds nothing.
     pub fn derive(lock: &Lock, architecture: Architecture) -> Result<Self, ImageError> {
         let modules = BTreeMap::from([(NAME.to_owned(), module()?)]);
-        let binary = binaries_for(lock, &modules, architecture)?.remove(NAME);
-        let binary = binary.ok_or_else(|| ImageError::Unbuilt {
-            binary: NAME.to_owned(),
-        })?;
+        let binary = binary_in(&binaries(lock, &modules, architecture)?, NAME)?;
         let tag: String = binary.path().as_str().chars().take(12).collect();
         let reference = format!("regent.internal/{NAME}:{tag}");
-        let image = OciImage {
-            reference: reference.clone(),
-            entrypoint: vec![format!("/{NAME}")],
-            base: None,
-            files: vec![(NAME.to_owned(), binary)],
-            ca_bundle: None,
-            user: Some(USER.to_owned()),
-            binds_low_ports: false,
-            architecture,
-        };
+        let mut image = OciImage::new(&reference, vec![(NAME.to_owned(), binary)], architecture);
+        image.user = Some(USER.to_owned());
         let archive = Derivation::build(&format!("image-{NAME}-{architecture}.tar"), image)?;
         Ok(Self { reference, archive })
     }
@@ -98,12 +87,8 @@ fn module() -> Result<ModuleRecipe, ImageError> {
     let mut modules = recipe::kubernetes(version)?.modules;
     let kubernetes = modules.remove(&format!("kubernetes-{version}"));
     Ok(ModuleRecipe {
-        version: "1".to_owned(),
-        binaries: BTreeMap::from([(NAME.to_owned(), ".".to_owned())]),
         tags: kubernetes.ok_or(ImageError::Version { version })?.tags,
-        more_tags: BTreeMap::new(),
-        variables: BTreeMap::new(),
-        cgo: false,
+        ..ModuleRecipe::own(NAME)
     })
 }
 
@@ -128,12 +113,9 @@ mod tests {
     use regent_model::config::Driver;
     use regent_model::fixture::planned;
 
-    use super::super::{embedded, parts};
+    use super::super::embedded;
     use super::*;
-
-    fn lock() -> Lock {
-        Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap()
-    }
+    use crate::fixture::{default_parts, lock};
 
     /// Go's build cache knows a package by its module's version.
     #[test]
@@ -172,8 +154,7 @@ mod tests {
     /// Otherwise every existing node would be out of date, and a cluster from upstream would need Debian's packages.
     #[test]
     fn the_probe_and_the_node_image_share_only_the_toolchain() {
-        let node = parts(&lock(), KubernetesVersion::default(), Driver::Qemu).unwrap();
-        let node = node.closure();
+        let node = default_parts(&lock(), Driver::Qemu).closure();
         let probe = ClientGoProbe::derive(&lock(), Architecture::Amd64).unwrap();
         let mut shared = Derivation::closure(&[probe.archive]);
         shared.retain(|part| node.iter().any(|it| it.path() == part.path()));

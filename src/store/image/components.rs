@@ -141,13 +141,13 @@ impl Components {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
+    use crate::fixture::TempDir;
 
     /// Asks a stand-in for kubeadm that runs `script`.
-    fn asked(script: &str) -> Result<Components, NewVersionError> {
-        let scratch = tempfile::tempdir().unwrap();
-        let kubeadm = Utf8Path::from_path(scratch.path()).unwrap().join("kubeadm");
+    fn ask_stand_in(script: &str) -> Result<Components, NewVersionError> {
+        let scratch = TempDir::new();
+        let kubeadm = scratch.join("kubeadm");
         regent_testing::write_scripts(&[(&kubeadm, format!("#!/bin/sh\n{script}\n"))]);
         Components::ask("1.33.4".parse().unwrap(), &kubeadm)
     }
@@ -156,7 +156,7 @@ mod tests {
     fn kubeadm_names_the_components() {
         let script = "[ \"$*\" = 'config images list --kubernetes-version v1.33.4' ] || exit 1\n\
                       printf 'registry.k8s.io/%s\\n' kube-proxy:v1.33.4 coredns/coredns:v1.12.0 pause:3.10 etcd:3.5.21-1";
-        let components = asked(script).unwrap();
+        let components = ask_stand_in(script).unwrap();
         let versions = Vec::from_iter(components.placeholders().into_values());
         assert_eq!(versions, ["1.12.0", "3.5.21", "3.10"]);
         assert_eq!(components.etcd_image(), "registry.k8s.io/etcd:3.5.21-1");
@@ -169,7 +169,7 @@ mod tests {
             ("echo r/coredns:v1.12.0; echo r/pause:3.10", "no valid etcd"),
             ("echo 'r/coredns:v1/../x'", "no valid coredns"),
         ] {
-            let error = asked(script).unwrap_err().to_string();
+            let error = ask_stand_in(script).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

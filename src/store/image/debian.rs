@@ -68,12 +68,7 @@ impl Builder for DebianRoot {
 }
 
 /// Writes the index of a flat repository.
-const INDEX: &str = r#"
-for package in *.deb; do
-	dpkg-deb --field "$package"
-	printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "$package" "$(stat -c %s "$package")" "$(sha256sum "$package" | cut -d ' ' -f 1)"
-done >Packages
-"#;
+const INDEX: &str = include_str!("../scripts/index-packages.sh");
 
 pub(super) const DPKG: Tool = Tool::any("dpkg-deb", "apt-get install dpkg");
 
@@ -177,11 +172,11 @@ pub(super) fn entries(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>, FileErro
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::TempDir;
 
     #[test]
     fn stripping_removes_what_is_named_and_nothing_else() {
-        let directory = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(directory.path()).unwrap();
+        let root = &*TempDir::new();
         for file in [
             "etc/apt/sources.list",
             "etc/ssh/ssh_host_rsa_key",

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -14,6 +13,7 @@ use super::build_pins::module_files;
 use super::debian::entries;
 use super::lock::{LockError, LockedGo};
 use super::parts::encode_architecture;
+use crate::layout::set_mode;
 use crate::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Lane, Sandboxed, Tool, at, remove,
 };
@@ -45,13 +45,14 @@ impl GoToolchain {
     }
 
     /// Returns the directory of the runnable toolchain, given the output of `go mod download -json`.
-    pub(super) fn unpacked(&self, said: &str) -> Result<Utf8PathBuf, BuildError> {
+    pub(super) fn unpacked(&self, stdout: &str) -> Result<Utf8PathBuf, BuildError> {
         let unexpected = |found: &str| BuildError::Unexpected {
             what: self.module(),
             expected: self.0.sum.clone(),
             found: found.to_owned(),
         };
-        let Downloaded { dir, sum } = serde_json::from_str(said).map_err(|_| unexpected(said))?;
+        let Downloaded { dir, sum } =
+            serde_json::from_str(stdout).map_err(|_| unexpected(stdout))?;
         if sum != self.0.sum {
             return Err(unexpected(&sum));
         }
@@ -78,11 +79,11 @@ impl Builder for GoToolchain {
             .command(go)
             .args(["mod", "download", "-modcacherw", "-json", &self.module()])
             .network();
-        let said = command
+        let stdout = command
             .env("GOMODCACHE", build.scratch.join("modules"))
             .env("GOTOOLCHAIN", "local")
             .output()?;
-        let toolchain = self.unpacked(&said)?;
+        let toolchain = self.unpacked(&stdout)?;
         Ok(fs::rename(toolchain, &build.out).map_err(at(&build.out))?)
     }
 }
@@ -94,14 +95,11 @@ fn finish_toolchain(root: &Utf8Path) -> Result<(), FileError> {
         let directory = root.join(directory);
         for entry in directory.read_dir_utf8().map_err(at(&directory))? {
             let path = entry.map_err(at(&directory))?.into_path();
-            fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).map_err(at(&path))?;
+            set_mode(&path, 0o755)?;
         }
     }
     for directory in ["src", "src/cmd"] {
-        let (from, to) = (
-            root.join(directory).join("_go.mod"),
-            root.join(directory).join("go.mod"),
-        );
+        let [from, to] = ["_go.mod", "go.mod"].map(|name| root.join(directory).join(name));
         if from.exists() {
             fs::rename(&from, &to).map_err(at(&from))?;
         }
@@ -272,9 +270,9 @@ mod tests {
     use regent_model::event::Events;
     use regent_testing::skipped;
 
-    use super::super::stub::Stub;
     use super::*;
     use crate::Store;
+    use crate::fixture::{TempDir, stub};
 
     /// A fake Go that prints the cache's content and adds a file to it.
     const STAND_IN: &str =
@@ -285,11 +283,11 @@ mod tests {
         if skipped::without_root() {
             return;
         }
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(Utf8Path::from_path(directory.path()).unwrap()).unwrap();
+        let directory = TempDir::new();
+        let store = Store::open(&directory).unwrap();
         let others = store.root().join(".cache/go-mod-another");
         fs::create_dir(&others).unwrap();
-        let toolchain = Stub(&[("bin/go", STAND_IN)]).derivation("go");
+        let toolchain = stub("go", &[("bin/go", STAND_IN)]);
         for (module, found) in [("bolt-canonical", ""), ("age-1.3.2", "fetched\n")] {
             let modules = GoModules::new(&toolchain, module).unwrap();
             let modules = Derivation::build(module, modules).unwrap();

@@ -6,6 +6,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::lock_document::LockDocument;
+use super::node_image::ImageError;
 use super::recipe::DebianRecipe;
 use super::{embedded, pins};
 use crate::{FileError, Sha256, at};
@@ -142,7 +143,7 @@ impl Lock {
     }
 
     /// Returns the lock file that was compiled in.
-    pub(super) fn built_in() -> Result<Self, LockError> {
+    pub(crate) fn built_in() -> Result<Self, LockError> {
         Self::parse(embedded::LOCK, Utf8Path::new(BUILT_IN))
     }
 
@@ -214,6 +215,12 @@ impl Lock {
             });
         }
         problems
+    }
+
+    /// Fails with the first mismatch with the recipe.
+    pub(super) fn require(&self, recipe: &DebianRecipe) -> Result<(), ImageError> {
+        let first = self.problems(recipe).into_iter().next();
+        first.map_or(Ok(()), |problem| Err(ImageError::Lock { problem }))
     }
 
     /// The packages for a purpose, in the order of their names.

@@ -202,41 +202,38 @@ impl Builder for Disk {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8Path;
     use regent_model::event::Events;
     use regent_testing::skipped;
 
-    use super::super::stub::Stub;
     use super::*;
     use crate::Store;
+    use crate::fixture::{TempDir, stub};
 
     /// A fake loader and mke2fs that lists the files instead of creating a disk.
-    const LOADER: &str = r#"#!/bin/sh
-set -eu
-for disk; do :; done
-while [ "$1" != -d ]; do shift; done
-cd "$2"
-find . -not -type d -printf '%P %l %TY\n' | sort >"$disk"
-"#;
+    const LOADER: &str = include_str!("../fixtures/mke2fs.sh");
 
     fn disk() -> Disk {
-        let root = Stub(&[
+        let files = &[
             ("boot/README", ""),
             ("etc/haproxy/haproxy.cfg", "Debian's own"),
             ("etc/hosts", "Debian's own"),
             ("etc/machine-id", ""),
             ("usr/bin/kubelet", "ELF"),
-        ]);
-        let modules = Stub(&[
+        ];
+        let root = stub("node-root", files);
+        let files = &[
             ("boot/config-6.1", "CONFIG_CGROUPS=y"),
             ("usr/lib/modules/6.1/modules.dep", ""),
-        ]);
+        ];
+        let modules = stub("modules", files);
         Disk {
-            root: root.derivation("node-root"),
-            containerd: Stub(&[("blobs/sha256/0", "blob")]).derivation("containerd"),
-            modules: modules.derivation("modules"),
-            tools: Stub(&[("usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2", LOADER)])
-                .derivation("tools"),
+            root,
+            containerd: stub("containerd", &[("blobs/sha256/0", "blob")]),
+            modules,
+            tools: stub(
+                "tools",
+                &[("usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2", LOADER)],
+            ),
             recipe: recipe::machine().unwrap(),
         }
     }
@@ -247,25 +244,11 @@ find . -not -type d -printf '%P %l %TY\n' | sort >"$disk"
             return;
         }
         let disk = Derivation::build("disk", disk()).unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(Utf8Path::from_path(directory.path()).unwrap()).unwrap();
+        let directory = TempDir::new();
+        let store = Store::open(&directory).unwrap();
         let path = store.realise(&disk, &Events::none()).unwrap();
         // Every file has the store's fixed timestamp.
-        let expected = "boot/config-6.1  2025
-etc/machine-id  2025
-etc/modprobe.d/regent.conf  2025
-etc/systemd/system-generators/systemd-ssh-generator /dev/null 2025
-etc/systemd/system/modprobe@configfs.service /dev/null 2025
-etc/systemd/system/modprobe@drm.service /dev/null 2025
-etc/systemd/system/modprobe@fuse.service /dev/null 2025
-etc/systemd/system/serial-getty@.service /dev/null 2025
-etc/systemd/system/sysinit.target.wants/systemd-growfs-root.service /usr/lib/systemd/system/systemd-growfs-root.service 2025
-etc/systemd/system/sysinit.target.wants/systemd-network-generator.service /usr/lib/systemd/system/systemd-network-generator.service 2025
-usr/bin/kubelet  2025
-usr/lib/modules/6.1/modules.dep  2025
-usr/lib/systemd/system/multi-user.target.wants/systemd-logind.service /usr/lib/systemd/system/systemd-logind.service 2025
-var/lib/containerd/blobs/sha256/0  2025
-";
+        let expected = include_str!("../fixtures/machine-disk.txt");
         assert_eq!(fs::read_to_string(path).unwrap(), expected);
     }
 }

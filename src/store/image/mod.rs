@@ -39,16 +39,12 @@ mod resolve;
 mod selection;
 mod server;
 mod source;
-#[cfg(test)]
-mod stub;
 mod upstream;
 
-pub use addons::all_addon_images;
-pub use addons::realise_addons;
+pub use addons::{all_addon_images, realise_addons};
 pub use cache_program::cache_program;
 pub use carried_lock::CarriedLock;
-pub use client_go_probe::ClientGoProbe;
-pub use client_go_probe::realise_client_go_probe;
+pub use client_go_probe::{ClientGoProbe, realise_client_go_probe};
 pub use components::Components;
 pub use containerd::DATABASES;
 pub use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
@@ -62,9 +58,8 @@ pub use node_image::{
 pub use parts::{Parts, archive_name, parts};
 pub use pins::Pins;
 pub use preloaded::realise_preloaded;
-pub use resolve::refresh_foreign;
-pub use resolve::{ResolveError, resolve};
+pub use resolve::{ResolveError, refresh_foreign, resolve};
 pub use selection::{LOCKED_VARIABLE, Selector, is_on};
 pub use server::{HostPart, Needs, check_architectures, is_host_part};
-pub use source::{Request, Resolved, pinned_paths, source_of};
-pub use {source::chosen_source, upstream::Upstream};
+pub use source::{Request, Resolved, chosen_source, pinned_paths, source_of};
+pub use upstream::Upstream;

@@ -126,13 +126,9 @@ pub fn add_version(
     }
     let (lock, _) = Lock::current().map_err(|error| Box::new(ImageError::from(error)))?;
     let scratch = tempfile::tempdir().map_err(at(std::env::temp_dir()))?;
-    let machines = program::find("go").unwrap_or("go".into());
+    let host_go = program::find("go").unwrap_or("go".into());
     events.note(format!("fetching Go {}", lock.go.version));
-    let go = toolchain(
-        Command::new(machines),
-        &GoToolchain(lock.go),
-        scratch.path(),
-    )?;
+    let go = toolchain(Command::new(host_go), &GoToolchain(lock.go), scratch.path())?;
     let go = || Command::new(&go);
     let Sources {
         components,
@@ -168,11 +164,12 @@ impl Sources {
         go: &dyn Fn() -> Command,
     ) -> Result<Self, NewVersionError> {
         let name = format!("k8s.io/kubernetes@{}", version.tag());
-        let said = run(&mut go(), &["mod", "download", "-json", &name])?;
-        let kubernetes: Module = serde_json::from_str(&said).map_err(|_| NewVersionError::Go {
-            command: format!("go mod download -json {name}"),
-            said,
-        })?;
+        let stdout = run(&mut go(), &["mod", "download", "-json", &name])?;
+        let kubernetes: Module =
+            serde_json::from_str(&stdout).map_err(|_| NewVersionError::Go {
+                command: format!("go mod download -json {name}"),
+                said: stdout,
+            })?;
         let path = kubernetes.dir.join(CONSTANTS);
         let components = components(&read(&path)?);
         Ok(Self {
@@ -185,17 +182,17 @@ impl Sources {
 /// Returns the lock file's Go, which will compile the modules. The host's Go may be too old for `tool` directives, as
 /// Debian 12's is, or so new that it accepts code that the pinned one cannot compile.
 fn toolchain(
-    mut machines: Command,
+    mut host_go: Command,
     locked: &GoToolchain,
     scratch: &Path,
 ) -> Result<Utf8PathBuf, NewVersionError> {
-    machines.env("GOMODCACHE", scratch);
+    host_go.env("GOMODCACHE", scratch);
     let module = locked.module();
-    let said = run(
-        &mut machines,
+    let stdout = run(
+        &mut host_go,
         &["mod", "download", "-modcacherw", "-json", &module],
     )?;
-    Ok(locked.unpacked(&said)?.join("bin/go"))
+    Ok(locked.unpacked(&stdout)?.join("bin/go"))
 }
 
 /// Creates the Go module for some binaries atomically.
@@ -296,12 +293,7 @@ mod tests {
     use super::*;
 
     /// Imitates Debian 12's Go: it has no `tool` directives, and unpacks a toolchain without executable bits.
-    const OLD: &str = r#"
-case "$*" in "mod download "*) ;; *) echo "flag provided but not defined: $2" >&2; exit 2 ;; esac
-mkdir -p "$GOMODCACHE/go/bin" "$GOMODCACHE/go/pkg/tool/linux_amd64"
-printf '#!/bin/sh\necho "$GOTOOLCHAIN $*"\n' >"$GOMODCACHE/go/bin/go"
-echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
-"#;
+    const OLD: &str = include_str!("../fixtures/old-go.sh");
 
     #[test]
     fn an_old_go_is_enough() {
@@ -316,8 +308,8 @@ echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
             toolchain(old, &GoToolchain(locked), scratch.path())
         };
         let go = fetched("h1:x=").unwrap();
-        let said = run(&mut Command::new(go), &["get", "-tool"]).unwrap();
-        assert_eq!(said, "local get -tool");
+        let stdout = run(&mut Command::new(go), &["get", "-tool"]).unwrap();
+        assert_eq!(stdout, "local get -tool");
         let error = fetched("h1:y=").unwrap_err();
         assert!(matches!(error, NewVersionError::Toolchain(_)), "{error}");
     }
@@ -339,11 +331,7 @@ echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
     fn staging_modules_follow_the_kubernetes_version() {
         let go_mod = "require k8s.io/utils v0.0.0\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n)\n\
                       replace k8s.io/kms => ./staging/src/k8s.io/kms\n";
-        let version = KubernetesVersion {
-            major: 1,
-            minor: 37,
-            patch: 2,
-        };
+        let version = KubernetesVersion::any("1.37.2").unwrap();
         assert_eq!(
             staging(go_mod, version),
             "\nreplace (\n\tk8s.io/api => k8s.io/api v0.37.2\n\tk8s.io/kms => k8s.io/kms v0.37.2\n)\n"

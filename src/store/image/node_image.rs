@@ -147,6 +147,11 @@ impl From<DownloadError> for ImageError {
 }
 
 impl ImageError {
+    pub(super) fn unbuilt(binary: &str) -> Self {
+        let binary = binary.to_owned();
+        Self::Unbuilt { binary }
+    }
+
     /// runc contains C code, and the pinned C compiler builds only for amd64.
     pub(super) fn no_runc(architecture: Architecture) -> Self {
         Self::Architecture {

@@ -1,7 +1,7 @@
 //! The root file system of a node.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use camino::Utf8Path;
@@ -9,6 +9,7 @@ use camino::Utf8Path;
 use super::embedded::{self, Embedded};
 use super::link::link_tree;
 use super::recipe::NodeRecipe;
+use crate::layout::write_file;
 use crate::{Build, BuildError, Builder, Derivation, Encoding, FileError, at, remove};
 
 /// Debian with the binaries of Kubernetes and regent's own files. A container's root file system, and what a
@@ -33,9 +34,7 @@ const FILES: &str = "node";
 impl Builder for NodeRoot {
     fn encode(&self, encoding: &mut Encoding) {
         encoding.text("node-root/1");
-        encoding.list(self.binaries.iter(), |encoding, (name, _)| {
-            _ = encoding.text(name);
-        });
+        encoding.texts(self.binaries.iter().map(|(name, _)| name));
         encoding.list(embedded::directory(FILES).iter(), |encoding, file| {
             encoding.text(file.path).text(file.content);
         });
@@ -78,8 +77,7 @@ pub(super) fn lay(
     }
     for file in files {
         let path = make_room(root, file.path)?;
-        fs::write(&path, file.content).map_err(at(&path))?;
-        fs::set_permissions(&path, PermissionsExt::from_mode(file.mode())).map_err(at(&path))?;
+        write_file(&path, file.content.as_bytes(), file.mode())?;
     }
     let masks = recipe
         .masks
@@ -110,22 +108,22 @@ mod tests {
     use regent_model::event::Events;
 
     use super::super::recipe;
-    use super::super::stub::Stub;
     use super::*;
     use crate::Store;
+    use crate::fixture::{TempDir, stub};
 
     #[test]
     fn a_node_root_is_debian_with_our_files_and_the_same_bits_each_time() {
-        let debian = Stub(&[
+        let files = &[
             ("etc/containerd/config.toml", "Debian's own"),
             (
                 "etc/systemd/system/getty.target.wants/getty@tty1.service",
                 "",
             ),
             ("usr/bin/env", "coreutils"),
-        ]);
-        let debian = debian.derivation("debian");
-        let binary = Stub(&[("", "ELF")]).derivation("kubelet");
+        ];
+        let debian = stub("debian", files);
+        let binary = stub("kubelet", &[("", "ELF")]);
         let root = NodeRoot {
             debian: Arc::clone(&debian),
             binaries: vec![("kubelet".into(), binary)],
@@ -133,8 +131,8 @@ mod tests {
         };
         let root = Derivation::build("node-root", root).unwrap();
 
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(Utf8Path::from_path(directory.path()).unwrap()).unwrap();
+        let directory = TempDir::new();
+        let store = Store::open(&directory).unwrap();
         let path = store.realise(&root, &Events::none()).unwrap();
         let mode = |below: &str| fs::symlink_metadata(path.join(below)).unwrap().mode() & 0o777;
         assert_eq!(mode("usr/lib/regent/node-init"), 0o755);

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -11,7 +11,9 @@ use regent_model::config::Architecture;
 use serde_json::json;
 
 use super::parts::encode_architecture;
+use crate::oci::MANIFEST;
 use crate::owner::owner;
+use crate::tree::{below, walk};
 use crate::{Build, BuildError, Builder, Derivation, Encoding, Sha256, Sha256Writer, at};
 
 /// An image of binaries, optionally on a base layer of programs and libraries.
@@ -72,9 +74,7 @@ impl Builder for OciImage {
         encoding.number(self.ca_bundle.is_some().into());
         encoding.text(self.user.as_deref().unwrap_or_default());
         encoding.number(self.binds_low_ports.into());
-        encoding.list(self.files.iter(), |encoding, (path, _)| {
-            _ = encoding.text(path);
-        });
+        encoding.texts(self.files.iter().map(|(path, _)| path));
         encode_architecture(encoding, self.architecture);
     }
 
@@ -109,6 +109,24 @@ impl Builder for OciImage {
 }
 
 impl OciImage {
+    /// An image that has only these files, and runs the first as root.
+    pub(super) fn new(
+        reference: &str,
+        files: Vec<(String, Arc<Derivation>)>,
+        architecture: Architecture,
+    ) -> Self {
+        Self {
+            reference: reference.to_owned(),
+            entrypoint: Vec::from_iter(files.first().map(|(path, _)| format!("/{path}"))),
+            base: None,
+            files,
+            ca_bundle: None,
+            user: None,
+            binds_low_ports: false,
+            architecture,
+        }
+    }
+
     /// Writes the layers, the manifest and the index.
     fn archive(&self, out: &Utf8Path, layers: &[Blob]) -> io::Result<()> {
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -135,35 +153,22 @@ impl OciImage {
         let index = json!({ "manifests": [entry], "schemaVersion": 2 });
 
         let mut tar = tar::Builder::new(io::BufWriter::new(File::create(out)?));
-        append_bytes(
-            &mut tar,
-            "oci-layout",
-            json!({ "imageLayoutVersion": "1.0.0" })
-                .to_string()
-                .as_bytes(),
-        )?;
-        append_bytes(&mut tar, "index.json", index.to_string().as_bytes())?;
-        for text in [&config, &manifest] {
-            append_bytes(
-                &mut tar,
-                &blob_path(Sha256::of(text.as_bytes())),
-                text.as_bytes(),
-            )?;
+        let layout = json!({ "imageLayoutVersion": "1.0.0" });
+        for (path, text) in [
+            ("oci-layout".to_owned(), layout.to_string()),
+            ("index.json".to_owned(), index.to_string()),
+            (blob_path(Sha256::of(config.as_bytes())), config),
+            (blob_path(Sha256::of(manifest.as_bytes())), manifest),
+        ] {
+            append(&mut tar, &path, 0o644, text.len() as u64, text.as_bytes())?;
         }
         for layer in layers {
-            append(
-                &mut tar,
-                &blob_path(layer.sha256),
-                0o644,
-                layer.size,
-                File::open(&layer.file)?,
-            )?;
+            let file = File::open(&layer.file)?;
+            append(&mut tar, &blob_path(layer.sha256), 0o644, layer.size, file)?;
         }
         tar.into_inner()?.flush()
     }
 }
-
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 fn blob_path(sha256: Sha256) -> String {
     format!("blobs/sha256/{sha256}")
@@ -211,15 +216,7 @@ impl Blob {
     }
 }
 
-fn append_bytes<W: Write>(tar: &mut tar::Builder<W>, path: &str, bytes: &[u8]) -> io::Result<()> {
-    append(tar, path, 0o644, bytes.len() as u64, bytes)
-}
-
-fn append_binary<W: Write>(
-    tar: &mut tar::Builder<W>,
-    path: &str,
-    file: &Utf8Path,
-) -> io::Result<()> {
+fn append_binary(tar: &mut Tar, path: &str, file: &Utf8Path) -> io::Result<()> {
     let file = File::open(file)?;
     append(tar, path, 0o755, file.metadata()?.len(), file)
 }
@@ -249,47 +246,33 @@ fn header(kind: tar::EntryType, mode: u32) -> tar::Header {
 }
 
 /// Appends everything below `top`, parents first, siblings in the order of their names.
-fn append_tree<W: Write>(tar: &mut tar::Builder<W>, top: &Path) -> io::Result<()> {
-    fn visit<W: Write>(tar: &mut tar::Builder<W>, top: &Path, below: &Path) -> io::Result<()> {
-        let mut names = fs::read_dir(top.join(below))?
-            .map(|entry| Ok(entry?.file_name()))
-            .collect::<io::Result<Vec<_>>>()?;
-        names.sort();
-        for name in names {
-            let path: PathBuf = below.join(name);
-            let source = top.join(&path);
-            let metadata = fs::symlink_metadata(&source)?;
-            let entry = |kind| {
-                let mut header = header(kind, metadata.mode() & 0o7777);
-                let (uid, gid) = owner(&metadata);
-                header.set_uid(uid.into());
-                header.set_gid(gid.into());
-                header
-            };
-            if metadata.is_dir() {
-                tar.append_data(&mut entry(tar::EntryType::Directory), &path, io::empty())?;
-                visit(tar, top, &path)?;
-            } else if metadata.is_symlink() {
-                tar.append_link(
-                    &mut entry(tar::EntryType::Symlink),
-                    &path,
-                    fs::read_link(&source)?,
-                )?;
-            } else if metadata.is_file() {
-                let mut header = entry(tar::EntryType::Regular);
-                header.set_size(metadata.len());
-                tar.append_data(&mut header, &path, File::open(&source)?)?;
-            } else {
-                // A node cannot unpack a device, and a socket is meaningless in an image.
-                return Err(io::Error::other(format!(
-                    "{} is not a file, directory or symlink",
-                    source.display()
-                )));
-            }
+fn append_tree(tar: &mut Tar, top: &Path) -> io::Result<()> {
+    walk(top, &mut |source, metadata| {
+        let path = below(top, source);
+        let entry = |kind| {
+            let mut header = header(kind, metadata.mode() & 0o7777);
+            let (uid, gid) = owner(metadata);
+            header.set_uid(uid.into());
+            header.set_gid(gid.into());
+            header
+        };
+        if source == top {
+            Ok(())
+        } else if metadata.is_dir() {
+            tar.append_data(&mut entry(tar::EntryType::Directory), &path, io::empty())
+        } else if metadata.is_symlink() {
+            let target = fs::read_link(source)?;
+            tar.append_link(&mut entry(tar::EntryType::Symlink), &path, target)
+        } else if metadata.is_file() {
+            let mut header = entry(tar::EntryType::Regular);
+            header.set_size(metadata.len());
+            tar.append_data(&mut header, &path, File::open(source)?)
+        } else {
+            // A node cannot unpack a device, and a socket is meaningless in an image.
+            let reason = format!("{} is not a file, directory or symlink", source.display());
+            Err(io::Error::other(reason))
         }
-        Ok(())
-    }
-    visit(tar, top, Path::new(""))
+    })
 }
 
 #[cfg(test)]
@@ -305,16 +288,8 @@ mod tests {
         let directory = Utf8Path::from_path(directory).unwrap();
         let binary = directory.join("binary");
         fs::write(&binary, "binary").unwrap();
-        let image = OciImage {
-            reference: "example/app:1".into(),
-            entrypoint: vec!["/app".into()],
-            base: None,
-            files: vec![],
-            ca_bundle: None,
-            user: None,
-            binds_low_ports: false,
-            architecture: Architecture::Amd64,
-        };
+        let mut image = OciImage::new("example/app:1", Vec::new(), Architecture::Amd64);
+        image.entrypoint = vec!["/app".into()];
         let layers = [
             Blob::layer(&directory.join("base"), |tar| append_tree(tar, &tree)).unwrap(),
             Blob::layer(&directory.join("files"), |tar| {
@@ -373,7 +348,7 @@ mod tests {
             .collect();
         assert_eq!(
             paths,
-            ["bin", "usr", "usr/bin", "usr/bin/nft"].map(PathBuf::from)
+            ["bin", "usr", "usr/bin", "usr/bin/nft"].map(Path::new)
         );
     }
 }

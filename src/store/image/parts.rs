@@ -79,20 +79,11 @@ pub(super) fn parts_from(
     supplied: &Supplied,
 ) -> Result<Parts, ImageError> {
     let debian = recipe::debian()?;
-    if let Some(problem) = lock.problems(&debian).into_iter().next() {
-        return Err(ImageError::Lock { problem });
-    }
+    lock.require(&debian)?;
     let trees = Trees::derive(lock, &debian)?;
-    let mut binaries = binaries(lock, kubernetes)?;
+    let mut binaries = binaries(lock, &kubernetes.modules, Architecture::Amd64)?;
     binaries.extend(supplied.binaries.clone());
-    let binary = |name: &str| {
-        binaries
-            .get(name)
-            .cloned()
-            .ok_or_else(|| ImageError::Unbuilt {
-                binary: name.to_owned(),
-            })
-    };
+    let binary = |name: &str| binary_in(&binaries, name);
     let images: Vec<_> = kubernetes
         .images
         .iter()
@@ -154,9 +145,9 @@ pub(super) fn etcd_image(
     supplied: &Supplied,
 ) -> Result<Arc<Derivation>, ImageError> {
     let (kubernetes, recipe) = etcd_recipe(release, reference)?;
-    let mut binaries = binaries(lock, &kubernetes)?;
+    let mut binaries = binaries(lock, &kubernetes.modules, Architecture::Amd64)?;
     binaries.extend(supplied.binaries.clone());
-    let binary = |name: &str| binaries.get(name).cloned().ok_or_else(|| unbuilt(name));
+    let binary = |name: &str| binary_in(&binaries, name);
     let trees = Trees::derive(lock, &recipe::debian()?)?;
     image(&recipe, &binary, &trees.layers)
 }
@@ -175,15 +166,9 @@ pub(super) fn etcd_recipe(
     let etcd = images.find(|image| image.reference.contains("/etcd:"));
     let recipe = ImageRecipe {
         reference,
-        ..etcd.cloned().ok_or_else(|| unbuilt("etcd"))?
+        ..etcd.cloned().ok_or_else(|| ImageError::unbuilt("etcd"))?
     };
     Ok((kubernetes, recipe))
-}
-
-fn unbuilt(name: &str) -> ImageError {
-    ImageError::Unbuilt {
-        binary: name.to_owned(),
-    }
 }
 
 /// Adds an architecture to a builder's encoding. amd64 adds nothing, so that released store paths keep their names.
@@ -250,23 +235,26 @@ impl Trees {
     }
 }
 
-pub(super) fn binaries(
-    lock: &Lock,
-    kubernetes: &KubernetesRecipe,
-) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {
-    binaries_for(lock, &kubernetes.modules, Architecture::Amd64)
+/// Derives the lock file's Go toolchain.
+pub(super) fn toolchain(lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
+    let name = format!("go-{}", lock.go.version);
+    Ok(Derivation::build(&name, GoToolchain(lock.go.clone()))?)
+}
+
+type Binaries = BTreeMap<String, Arc<Derivation>>;
+
+pub(super) fn binary_in(binaries: &Binaries, name: &str) -> Result<Arc<Derivation>, ImageError> {
+    let binary = binaries.get(name).cloned();
+    binary.ok_or_else(|| ImageError::unbuilt(name))
 }
 
 /// Derives the binaries of Go modules, by name.
-pub(super) fn binaries_for(
+pub(super) fn binaries(
     lock: &Lock,
     recipes: &BTreeMap<String, ModuleRecipe>,
     architecture: Architecture,
-) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {
-    let toolchain = Derivation::build(
-        &format!("go-{}", lock.go.version),
-        GoToolchain(lock.go.clone()),
-    )?;
+) -> Result<Binaries, ImageError> {
+    let toolchain = toolchain(lock)?;
     let mut binaries = BTreeMap::new();
     for (directory, recipe) in recipes {
         let modules = GoModules::new(&toolchain, directory)?;
@@ -309,23 +297,16 @@ pub(super) fn image(
         };
         Ok((path, binary(name)?))
     });
-    let files: Vec<(String, Arc<Derivation>)> = files.collect::<Result<_, ImageError>>()?;
-    let first = files.first().map(|(path, _)| format!("/{path}"));
+    let files = files.collect::<Result<_, ImageError>>()?;
+    let plain = OciImage::new(&recipe.reference, files, layers.architecture);
+    let settings = &recipe.settings;
     let image = OciImage {
-        reference: recipe.reference.clone(),
-        entrypoint: recipe
-            .entrypoint
-            .clone()
-            .unwrap_or_else(|| first.into_iter().collect()),
+        entrypoint: recipe.entrypoint.clone().unwrap_or(plain.entrypoint),
         base: layers.base.clone().filter(|_| recipe.base),
-        files,
-        ca_bundle: recipe
-            .settings
-            .ca_bundle
-            .then(|| Arc::clone(&layers.ca_bundle)),
-        user: recipe.settings.user.clone(),
-        binds_low_ports: recipe.settings.binds_low_ports,
-        architecture: layers.architecture,
+        ca_bundle: settings.ca_bundle.then(|| Arc::clone(&layers.ca_bundle)),
+        user: settings.user.clone(),
+        binds_low_ports: settings.binds_low_ports,
+        ..plain
     };
     Ok(Derivation::build(&archive_name(&recipe.reference), image)?)
 }
@@ -338,14 +319,8 @@ pub fn archive_name(reference: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8Path;
-
-    use super::super::embedded;
     use super::*;
-
-    fn lock() -> Lock {
-        Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap()
-    }
+    use crate::fixture::{default_parts, lock};
 
     fn path(names: &[(String, StorePath)], prefix: &str) -> StorePath {
         let found = names.iter().find(|(name, _)| name.starts_with(prefix));
@@ -354,11 +329,7 @@ mod tests {
 
     #[test]
     fn paths_are_a_function_of_recipes_and_lock() {
-        let names = |lock: &Lock| {
-            parts(lock, KubernetesVersion::default(), Driver::Qemu)
-                .unwrap()
-                .names()
-        };
+        let names = |lock: &Lock| default_parts(lock, Driver::Qemu).names();
         let first = names(&lock());
         assert_eq!(names(&lock()), first);
 
@@ -379,17 +350,11 @@ mod tests {
 
     #[test]
     fn containers_need_no_boot_files() {
-        let names = |driver| {
-            parts(&lock(), KubernetesVersion::default(), driver)
-                .unwrap()
-                .names()
-        };
+        let names = |driver| default_parts(&lock(), driver).names();
         let (containers, machines) = (names(Driver::Lxc), names(Driver::Qemu));
         assert_eq!(machines.len(), containers.len() + 3);
         assert!(containers.iter().all(|part| machines.contains(part)));
-        let closure = parts(&lock(), KubernetesVersion::default(), Driver::Lxc)
-            .unwrap()
-            .closure();
+        let closure = default_parts(&lock(), Driver::Lxc).closure();
         let of_machines = |derivation: &&Arc<Derivation>| {
             ["linux-image", "busybox", "e2fsprogs", "machine-"]
                 .iter()

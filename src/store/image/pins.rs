@@ -101,14 +101,9 @@ pub(super) fn edit(
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Lock, embedded};
+    use super::super::Lock;
     use super::*;
-
-    fn scratch() -> (tempfile::TempDir, Utf8PathBuf) {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap().to_owned();
-        (scratch, directory)
-    }
+    use crate::fixture::{TempDir, lock};
 
     fn pin(directory: &Utf8Path, minor: u32) -> Option<Utf8PathBuf> {
         let insert = |pins: &mut Pins| {
@@ -120,20 +115,16 @@ mod tests {
         Pins::update_in(directory, insert).unwrap()
     }
 
-    fn built_in() -> Lock {
-        Lock::parse(embedded::LOCK, NAME.into()).unwrap()
-    }
-
     #[test]
     fn a_first_pin_does_not_freeze_the_built_in_packages() {
-        let (_scratch, directory) = scratch();
+        let directory = TempDir::new();
         assert_eq!(Pins::update_in(&directory, |_| {}).unwrap(), None);
         assert!(!directory.join(NAME).exists());
 
         let path = pin(&directory, 36).unwrap();
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("\"version\": 3") && !text.contains("packages"));
-        assert_eq!(Lock::parse(&text, &path).unwrap(), built_in());
+        assert_eq!(Lock::parse(&text, &path).unwrap(), lock());
         assert_eq!(
             Pins::of(&directory).unwrap().kubernetes["1.36"].to_string(),
             "1.36.8"
@@ -143,9 +134,9 @@ mod tests {
 
     #[test]
     fn pins_and_packages_survive_each_others_updates() {
-        let (_scratch, directory) = scratch();
+        let directory = TempDir::new();
         let path = directory.join(NAME);
-        let mut lock = built_in();
+        let mut lock = lock();
         lock.packages.truncate(3);
         lock.save_to(&path).unwrap();
         pin(&directory, 36);
@@ -160,7 +151,7 @@ mod tests {
 
     #[test]
     fn concurrent_updates_keep_every_pin() {
-        let (_scratch, directory) = scratch();
+        let directory = TempDir::new();
         std::thread::scope(|scope| {
             for minor in 31..39 {
                 let directory = &directory;
@@ -172,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_damaged_lock_file_is_not_overwritten() {
-        let (_scratch, directory) = scratch();
+        let directory = TempDir::new();
         let conflict = "<<<<<<< HEAD\n{\"version\": 3}\n";
         fs::write(directory.join(NAME), conflict).unwrap();
         let refused = Pins::update_in(&directory, |pins| pins.kubernetes.clear());
@@ -185,8 +176,8 @@ mod tests {
         if regent_testing::skipped::without_root() {
             return;
         }
-        let (_scratch, directory) = scratch();
-        chown(&directory, Some(4242), Some(4243)).unwrap();
+        let directory = TempDir::new();
+        chown(&*directory, Some(4242), Some(4243)).unwrap();
         let file = fs::metadata(pin(&directory, 36).unwrap()).unwrap();
         assert_eq!((file.uid(), file.gid()), (4242, 4243));
     }

@@ -52,7 +52,7 @@ pub(super) struct KubernetesRecipe {
 }
 
 /// A Go module of which binaries are built.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ModuleRecipe {
     /// The version of its binaries.
@@ -72,6 +72,17 @@ pub(super) struct ModuleRecipe {
     /// Whether its binaries contain C code.
     #[serde(default)]
     pub cgo: bool,
+}
+
+impl ModuleRecipe {
+    /// One of regent's own modules, whose root package is its only binary.
+    pub(super) fn own(binary: &str) -> Self {
+        Self {
+            version: "1".to_owned(),
+            binaries: [(binary.to_owned(), ".".to_owned())].into(),
+            ..Self::default()
+        }
+    }
 }
 
 /// A container image.
@@ -234,11 +245,7 @@ mod tests {
 
     #[test]
     fn an_unknown_version_is_refused() {
-        let version = KubernetesVersion {
-            major: 1,
-            minor: 2,
-            patch: 3,
-        };
+        let version = KubernetesVersion::any("1.2.3").unwrap();
         assert!(matches!(
             kubernetes(version),
             Err(ImageError::Version { .. })

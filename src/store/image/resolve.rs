@@ -13,6 +13,8 @@ use super::node_image::ImageError;
 use super::pins::Pins;
 use super::recipe::{self, DebianRecipe};
 use super::server::wanted_packages;
+use crate::download::without_login;
+use crate::realise::utf8;
 use crate::{FetchError, FileError, Mirrors, at, is_offered};
 
 /// An error in resolving packages.
@@ -101,8 +103,7 @@ fn ask_mirrors(
 ) -> Result<Vec<LockedPackage>, ResolveError> {
     let ask_at = |mirror: &str| {
         let directory = tempfile::tempdir().map_err(at(std::env::temp_dir()))?;
-        let root = Utf8PathBuf::try_from(directory.path().to_path_buf())
-            .map_err(|error| at(directory.path())(error.into_io_error()))?;
+        let root = utf8(directory.path().to_owned())?;
         let apt = Apt::new(&root, mirror, recipe)?;
         apt.run("apt-get", &["update", "-qq", "--error-on=any"])?;
         ask(&apt)
@@ -112,7 +113,7 @@ fn ask_mirrors(
         match ask_at(mirror) {
             Ok(packages) => return Ok(packages),
             Err(error) => {
-                events.warn(format!("{}: {error}", Mirrors::told(mirror)));
+                events.warn(format!("{}: {error}", without_login(mirror)));
                 failure = error;
             }
         }

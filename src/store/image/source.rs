@@ -111,35 +111,29 @@ impl Request {
             (Source::Auto, None) => self.at_hand(&mut known)?,
             (source, _) => (source, None),
         };
-        let say = |how: &str, why: &str| {
-            self.events
-                .note(format!("Kubernetes {version} {how}: {why}"));
-        };
+        let mut why = why.map(str::to_owned);
         let release = match source {
             Source::Build => None,
             Source::Upstream => Some(self.pin_node(&self.upstream, &known)?),
             Source::Auto => match self.pin_node(&self.upstream.quick(), &known) {
                 Ok(release) => {
-                    say(
-                        FROM_UPSTREAM,
-                        "its servers answer (`source: build` compiles it)",
-                    );
+                    why = Some("its servers answer (`source: build` compiles it)".to_owned());
                     Some(release)
                 }
                 Err(error) if error.is_unreachable() => {
-                    say(
-                        BUILT,
-                        &format!("upstream is unreachable ({})", chain(&error)),
-                    );
+                    why = Some(format!("upstream is unreachable ({})", chain(&error)));
                     None
                 }
                 Err(error) => return Err(error),
             },
         };
-        match (why, &release) {
-            (Some(why), Some(_)) => say(FROM_UPSTREAM, why),
-            (Some(why), None) => say(BUILT, why),
-            (None, _) => {}
+        if let Some(why) = why {
+            let how = match release {
+                Some(_) => "comes from upstream",
+                None => "is built from source",
+            };
+            self.events
+                .note(format!("Kubernetes {version} {how}: {why}"));
         }
         if release.is_none() && self.needs.requires_upstream() {
             return Err(ImageError::no_runc(Architecture::Arm64));
@@ -216,15 +210,19 @@ impl Request {
         Ok(Release::new(self.upstream.clone(), pins))
     }
 
+    /// Upstream, unless it must not be asked for new pins.
+    fn pin_source(&self) -> Option<&Upstream> {
+        (!self.locked).then_some(&self.upstream)
+    }
+
     /// Asks `first` for kubeadm. Once that has answered, the other servers are worth waiting for.
     fn pin_node(&self, first: &Upstream, known: &UpstreamPins) -> Result<Release, ImageError> {
         let (mut release, version) = (self.release(known)?, self.version);
-        let [first, rest] = [first, &self.upstream].map(|it| Some(it).filter(|_| !self.locked));
-        let mut from = first;
+        let mut from = (!self.locked).then_some(first);
         // A cluster that is too old for regent can still be backed up.
         if version.is_supported() || self.needs.has_release() {
-            let kubeadm = release.pin_kubeadm(first, version)?;
-            from = rest;
+            let kubeadm = release.pin_kubeadm(from, version)?;
+            from = self.pin_source();
             if let Err(ImageError::Version { .. }) = Components::of(version) {
                 let kubeadm = Store::open(&self.store)?.realise(&kubeadm, &self.events)?;
                 Components::learn_from_kubeadm(version, &kubeadm)?;
@@ -290,9 +288,6 @@ impl Request {
         })
     }
 }
-
-const FROM_UPSTREAM: &str = "comes from upstream";
-const BUILT: &str = "is built from source";
 
 fn is_read_only(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};

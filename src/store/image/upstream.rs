@@ -16,7 +16,7 @@ use regent_model::config::{
 };
 use regent_model::event::{Event, Events};
 
-use crate::download::{Expected, Http, Retries, split_login};
+use crate::download::{Expected, Http, Retries, without_login};
 use crate::oci::{Client, Reference};
 use crate::{DownloadError, Sha256};
 
@@ -47,7 +47,7 @@ pub struct Upstream {
 
 impl fmt::Debug for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Upstream({})", split_login(&self.kubernetes).0)
+        write!(f, "Upstream({})", without_login(&self.kubernetes))
     }
 }
 
@@ -77,7 +77,7 @@ impl Upstream {
             reason,
         };
         let base = |name: &str, key: &Option<DownloadMirror>, site: Site| match variable(name) {
-            Some(url) => match split_login(&url).0.parse::<DownloadMirror>() {
+            Some(url) => match without_login(&url).parse::<DownloadMirror>() {
                 Ok(_) => Ok(url),
                 Err(error) => Err(invalid(name, error.to_string())),
             },
@@ -184,6 +184,6 @@ impl Upstream {
 }
 
 fn unusable(url: &str, reason: String) -> DownloadError {
-    let url = split_login(url).0;
+    let url = without_login(url);
     DownloadError::Invalid { url, reason }
 }

@@ -2,25 +2,19 @@ use regent_model::file::write_json;
 use serde_json::json;
 
 use super::*;
-
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+use crate::fixture::TempDir;
+use crate::oci::MANIFEST;
 
 struct Scratch {
-    directory: tempfile::TempDir,
+    directory: TempDir,
     cache: ImageCache,
 }
 
 impl Scratch {
     fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let cache = ImageCache::of(Utf8Path::from_path(directory.path()).unwrap());
+        let directory = TempDir::new();
+        let cache = ImageCache::of(&directory);
         Self { directory, cache }
-    }
-
-    fn path(&self, name: &str) -> Utf8PathBuf {
-        Utf8Path::from_path(self.directory.path())
-            .unwrap()
-            .join(name)
     }
 
     fn put(&self, media_type: &str, bytes: &[u8]) -> serde_json::Value {
@@ -98,7 +92,7 @@ fn collection_keeps_what_labs_and_the_lock_file_need() {
     let dropped = scratch.tag("public/example.com/dropped", unused);
     fs::create_dir_all(kept.join("_uploads/killed")).unwrap();
     fs::write(kept.join("_uploads/killed/data"), "half").unwrap();
-    let lab = scratch.path("lab");
+    let lab = scratch.directory.join("lab");
     fs::create_dir(&lab).unwrap();
     cache.retain(&lab, &pins(pinned), &events).unwrap();
     write_json(&lab.join(USED), &pins(pulled)).unwrap();

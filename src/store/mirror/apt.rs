@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::download::split_login;
+use crate::download::without_login;
 
 const KEYRING: &str = "/debian-archive-";
 
@@ -59,7 +59,7 @@ impl Entry {
         if self.has_debians_keys {
             return Some(true);
         }
-        let (uri, _) = split_login(self.uri.trim_end_matches('/'));
+        let uri = without_login(self.uri.trim_end_matches('/'));
         let name = uri
             .split_once("://")?
             .1

@@ -41,8 +41,7 @@ impl Client {
         blobs: Option<&Utf8Path>,
         progress: Progress<'_>,
     ) -> Result<(), OciError> {
-        let parent = out.parent().filter(|parent| *parent != "");
-        let parent = parent.unwrap_or(Utf8Path::new("."));
+        let parent = regent_model::file::directory(out);
         let scratch = tempfile::tempdir_in(parent).map_err(at(parent))?;
         let directory = Utf8Path::from_path(scratch.path()).unwrap_or(parent);
         let (part, kept) = (directory.join("archive"), blobs.unwrap_or(directory));

@@ -18,6 +18,7 @@ use self::explain::{excerpt, reason};
 use super::manifest::ACCEPTED;
 use super::settings::authorities;
 use super::{Digest, Endpoint, Image, Manifest, OciError, Reference, credentials, endpoints};
+use crate::download::USER_AGENT;
 
 /// The timeout for a request without a large body, and for a transfer that makes no progress.
 pub(super) const STALL: Duration = Duration::from_secs(30);
@@ -183,31 +184,22 @@ impl Client {
         request: impl Fn(Repository) -> F + Sync,
     ) -> Result<T, OciError> {
         // A caller may fall back to another source if a registry is unreachable, so that must not hide other errors.
-        let weight = |error: &OciError| match error {
-            OciError::Unreachable { .. } => 0,
+        let rank = |error: &OciError| match error {
+            OciError::Unreachable { .. } => 2,
             OciError::NotFound { .. } => 1,
-            _ => 2,
+            _ => 0,
         };
-        let mut worst: Option<OciError> = None;
+        let (operation, mut errors) = (RegistryOperation::Pull, Vec::new());
         for endpoint in endpoints(&self.registries, &reference.registry) {
-            match self.run(
-                &endpoint,
-                reference,
-                RegistryOperation::Pull,
-                what,
-                &request,
-            ) {
+            match self.run(&endpoint, reference, operation, what, &request) {
                 Err(error @ (OciError::WrongDigest { .. } | OciError::File(_))) => {
                     return Err(error);
                 }
-                Err(error)
-                    if worst
-                        .as_ref()
-                        .is_some_and(|it| weight(it) >= weight(&error)) => {}
-                Err(error) => worst = Some(error),
+                Err(error) => errors.push(error),
                 done => return done,
             }
         }
+        let worst = errors.into_iter().min_by_key(rank);
         Err(worst.unwrap_or_else(|| OciError::settings(&reference.registry, "it has no mirror")))
     }
 
@@ -353,7 +345,7 @@ impl Client {
             // One streamed request per blob: some hosted registries refuse chunks.
             use_monolithic_push: true,
             connect_timeout: Some(self.connect_timeout),
-            user_agent: concat!("regent/", env!("CARGO_PKG_VERSION")),
+            user_agent: USER_AGENT,
             https_proxy: proxy("https_proxy"),
             http_proxy: proxy("http_proxy"),
             no_proxy: Some(format!("localhost,127.0.0.0/8,::1,{exempt}")),

@@ -1,6 +1,5 @@
 //! The errors of the registry client.
 
-use super::Digest;
 use crate::FileError;
 
 /// The reason why a registry operation failed. No variant contains a password, a token or a signed URL.
@@ -93,20 +92,6 @@ impl OciError {
     /// Whether the registry answered that it does not have the object.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound { .. })
-    }
-
-    pub(super) fn wrong_digest(
-        registry: &str,
-        what: &str,
-        expected: Digest,
-        found: Digest,
-    ) -> Self {
-        Self::WrongDigest {
-            registry: registry.to_owned(),
-            what: what.to_owned(),
-            expected: expected.to_string(),
-            found: found.to_string(),
-        }
     }
 
     pub(super) fn settings(registry: &str, reason: impl Into<String>) -> Self {

@@ -11,9 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::{Registries, RegistryTls, parse_registry_host};
 use serde::Deserialize;
-use ureq::tls::{PemItem, parse_pem};
 
 use super::OciError;
+use crate::download::certificates_in;
 
 /// The size limit of a CA, password or auth file.
 const MAX_FILE: u64 = 4 << 20;
@@ -199,18 +199,12 @@ pub fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, 
     let Some(file) = registries.get(host).and_then(|spec| spec.ca.as_ref()) else {
         return Ok(Vec::new());
     };
-    let pem = read(host, "ca", file)?;
-    let mut all = Vec::new();
-    for item in parse_pem(pem.as_bytes()).map_while(Result::ok) {
-        if let PemItem::Certificate(certificate) = item {
-            all.push(certificate.der().to_vec());
-        }
-    }
+    let all = certificates_in(read(host, "ca", file)?.as_bytes());
     if all.is_empty() {
         let reason = format!("its `ca` {file} has no certificate in PEM format");
         return Err(OciError::settings(host, reason));
     }
-    Ok(all)
+    Ok(all.iter().map(|it| it.der().to_vec()).collect())
 }
 
 fn read(host: &str, key: &str, file: &Utf8Path) -> Result<String, OciError> {
@@ -258,9 +252,9 @@ mod tests {
             json!({"docker.io": {"mirrors": mirrors}, "a.test": {"tls": "skip-verify"}});
         let registries = Registries::deserialize(registries).unwrap();
         let all = endpoints(&registries, "docker.io");
-        let told = |it: &Endpoint| format!("{}/{} {}", it.url(), it.prefix, it.tls);
+        let describe = |it: &Endpoint| format!("{}/{} {}", it.url(), it.prefix, it.tls);
         assert_eq!(
-            Vec::from_iter(all.iter().map(told)),
+            Vec::from_iter(all.iter().map(describe)),
             [
                 "https://a.test/hub skip-verify",
                 "http://b.test/ none",
@@ -269,7 +263,7 @@ mod tests {
             ]
         );
         let hub = endpoints(&Registries::new(), "docker.io");
-        assert_eq!(told(&hub[0]), "https://registry-1.docker.io/ verify");
+        assert_eq!(describe(&hub[0]), "https://registry-1.docker.io/ verify");
     }
 
     #[test]

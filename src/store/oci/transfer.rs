@@ -172,14 +172,15 @@ async fn download(
     let mut hash = Sha256Writer::new(io::sink());
     let mut length = io::copy(&mut file, &mut hash).map_err(at(out))?;
     meter.reach(length.min(blob.size));
-    let wrong_size = |found: String| {
+    let wrong = |expected, found| {
         Failed::Final(OciError::WrongDigest {
             registry: from.host.clone(),
             what: what.to_owned(),
-            expected: format!("{} bytes", blob.size),
+            expected,
             found,
         })
     };
+    let wrong_size = |found| wrong(format!("{} bytes", blob.size), found);
     if length < blob.size {
         let (library, digest) = (&from.library, blob.digest.to_string());
         let request = library.pull_blob_stream_partial(&from.reference, &*digest, length, None);
@@ -221,12 +222,7 @@ async fn download(
     }
     match Digest(hash.finish().1) {
         found if found == blob.digest => Ok(()),
-        found => Err(Failed::Final(OciError::wrong_digest(
-            &from.host,
-            what,
-            blob.digest,
-            found,
-        ))),
+        found => Err(wrong(blob.digest.to_string(), found.to_string())),
     }
 }
 

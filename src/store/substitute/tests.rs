@@ -2,42 +2,25 @@
 
 use std::fs;
 
-use regent_model::event::{Event, chain};
+use regent_model::event::chain;
 use regent_testing::registry::{Options, Registry};
 
 use super::*;
+use crate::Sha256;
+use crate::fixture::{Messages, TempDir, fake};
 use crate::oci::{OciError, Reference};
-use crate::{Build, BuildError, Builder, Encoding, Sha256, at};
 
-/// A file with this text, which stands for a slow build.
-#[derive(Debug)]
-struct Text(&'static str, Vec<Arc<Derivation>>);
-
-impl Builder for Text {
-    /// The text is left out, so that two builds of one path can differ.
-    fn encode(&self, _: &mut Encoding) {}
-
-    fn inputs(&self) -> Vec<Arc<Derivation>> {
-        self.1.clone()
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Compile
-    }
-
-    fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        Ok(fs::write(&build.out, self.0).map_err(at(&build.out))?)
-    }
-}
-
+/// A file with this text, which stands for a slow build. Every text gives the same path.
 fn kubelet(text: &'static str) -> Arc<Derivation> {
-    let toolchain = Derivation::build("go", Text("go", Vec::new())).unwrap();
-    Derivation::build("kubelet", Text(text, vec![toolchain])).unwrap()
+    let go = fake("go", Lane::Compile, &[], |out| fs::write(out, "go"));
+    fake("kubelet", Lane::Compile, &[&go], move |out| {
+        fs::write(out, text)
+    })
 }
 
 struct Setup {
     registry: Registry,
-    directory: tempfile::TempDir,
+    directory: TempDir,
     address: BinaryCache,
 }
 
@@ -52,14 +35,13 @@ impl Setup {
         let registry = registry.unwrap();
         Self {
             address: format!("{}/cache", registry.host()).parse().unwrap(),
-            directory: tempfile::tempdir().unwrap(),
+            directory: TempDir::new(),
             registry,
         }
     }
 
     fn store(&self, name: &str) -> Store {
-        let root = Utf8Path::from_path(self.directory.path()).unwrap();
-        Store::open(&root.join(name)).unwrap()
+        Store::open(&self.directory.join(name)).unwrap()
     }
 
     /// Builds the kubelet with this text and pushes it. Returns its pin and the uploaded bytes.
@@ -76,20 +58,15 @@ impl Setup {
         (store.tree_hashes([top.path()]).unwrap(), uploaded)
     }
 
-    /// Substitutes into the store `runner`. Returns the names that are left to build, and the notes and warnings.
+    /// Substitutes into the store `runner`. Returns the names that are left to build, and the messages.
     fn supply(&self, pins: &Hashes, on_miss: OnMiss) -> Result<(Vec<String>, String), StoreError> {
         let (store, caches) = (self.store("runner"), [self.address.clone()]);
         Caches::set(store.root(), &caches, &self.registry.registries(), on_miss);
-        let (sender, said) = std::sync::mpsc::channel();
-        let events = Events::new(move |event| match event {
-            Event::Note { text } => sender.send(text).unwrap(),
-            Event::Warning { text } => sender.send(format!("warning: {text}")).unwrap(),
-            _ => {}
-        });
+        let messages = Messages::default();
         let caches = Caches::of(&store).unwrap();
-        let missing = caches.supply(&store, &[kubelet("local")], pins, &events)?;
+        let missing = caches.supply(&store, &[kubelet("local")], pins, &messages.events())?;
         let names = missing.iter().map(|it| it.name().to_owned());
-        Ok((names.collect(), Vec::from_iter(said.try_iter()).join("\n")))
+        Ok((names.collect(), messages.take()))
     }
 
     fn tag(&self, pins: &Hashes) -> Reference {
@@ -122,15 +99,18 @@ fn a_miss_is_explained_and_left_to_the_build() {
         (&Hashes::new(), "no hash for kubelet"),
         (&other, "no reachable cache"),
     ] {
-        let (missing, said) = setup.supply(pins, OnMiss::Build).unwrap();
+        let (missing, messages) = setup.supply(pins, OnMiss::Build).unwrap();
         assert_eq!(missing, ["go", "kubelet"]);
-        assert!(said.contains(reason), "{said}");
+        assert!(messages.contains(reason), "{messages}");
         assert!(chain(&setup.supply(pins, OnMiss::Fail).unwrap_err()).contains(reason));
     }
     setup.registry.stop();
-    let (missing, said) = setup.supply(&pins, OnMiss::Build).unwrap();
+    let (missing, messages) = setup.supply(&pins, OnMiss::Build).unwrap();
     assert_eq!(missing, ["go", "kubelet"]);
-    assert!(said.contains("warning: skipping the cache"), "{said}");
+    assert!(
+        messages.contains("warning: skipping the cache"),
+        "{messages}"
+    );
 }
 
 #[test]

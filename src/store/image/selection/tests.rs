@@ -1,14 +1,14 @@
 //! Builds from a mirror on loopback that has dropped a pinned package.
 
-use std::sync::{Arc, Mutex};
-
-use regent_model::event::Event;
 use regent_testing::http::Server;
 
 use super::*;
+use crate::fetch::Sources;
+use crate::fixture::{Messages, TempDir};
 use crate::image::parts::packages;
 use crate::image::{LockedPackage, Purpose};
-use crate::{Mirrors, SnapshotArchive, Sources, Store};
+use crate::snapshot::SnapshotArchive;
+use crate::{Mirrors, Store};
 
 const PINNED: &str = "1.0-1+b1";
 const CURRENT: &str = "1.0-2";
@@ -31,7 +31,7 @@ fn lock(version: &str) -> Lock {
     };
     Lock {
         packages: vec![package],
-        ..Lock::parse(embedded::LOCK, NAME.into()).unwrap()
+        ..Lock::built_in().unwrap()
     }
 }
 
@@ -51,7 +51,7 @@ fn archive(content: &str) -> Server {
 
 /// A machine with an empty store, whose mirror has only the current version.
 struct Machine {
-    directory: Utf8PathBuf,
+    directory: TempDir,
     store: Utf8PathBuf,
     built_in: String,
     locked: bool,
@@ -59,14 +59,12 @@ struct Machine {
     archive: Server,
     /// The version that the mirror's index lists.
     indexed: &'static str,
-    messages: Arc<Mutex<String>>,
-    _scratch: tempfile::TempDir,
+    messages: Messages,
 }
 
 impl Machine {
     fn new(archive: Server) -> Self {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap().to_owned();
+        let directory = TempDir::new();
         Self {
             store: directory.join("store"),
             directory,
@@ -75,8 +73,7 @@ impl Machine {
             mirrors: vec![Server::with(&[(&file(CURRENT), CURRENT)])],
             archive,
             indexed: CURRENT,
-            messages: Arc::default(),
-            _scratch: scratch,
+            messages: Messages::default(),
         }
     }
 
@@ -91,12 +88,7 @@ impl Machine {
 
     /// Fetches the package into the store and returns its content.
     fn build(&self) -> Result<String, ImageError> {
-        let messages = Arc::clone(&self.messages);
-        let events = Events::new(move |event| {
-            if let Event::Warning { text } | Event::Note { text } = event {
-                messages.lock().unwrap().push_str(&text);
-            }
-        });
+        let events = self.messages.events();
         let sources = || {
             Ok(Sources {
                 mirrors: Mirrors::new(self.mirrors.iter().map(Server::base))?,
@@ -118,10 +110,6 @@ impl Machine {
         assert!(message.contains(part), "{message}");
         assert!(!self.selector().record().exists());
     }
-
-    fn messages(&self) -> String {
-        std::mem::take(&mut self.messages.lock().unwrap())
-    }
 }
 
 #[test]
@@ -130,7 +118,7 @@ fn a_dropped_package_comes_from_the_snapshot_archive() {
     machine.locked = true;
     machine.mirrors.push(Server::unavailable());
     assert_eq!(machine.build().unwrap(), PINNED);
-    assert!(machine.messages().contains("snapshot archive"));
+    assert!(machine.messages.take().contains("snapshot archive"));
     assert!(!machine.selector().record().exists());
 }
 
@@ -139,14 +127,14 @@ fn without_the_archive_current_versions_are_recorded_and_reused() {
     for archive in [Server::unavailable(), Server::with(&[])] {
         let mut machine = Machine::new(archive);
         assert_eq!(machine.build().unwrap(), CURRENT);
-        let (said, record) = (machine.messages(), machine.selector().record());
+        let (messages, record) = (machine.messages.take(), machine.selector().record());
         for part in [&file(PINNED), record.as_str(), "--locked"] {
-            assert!(said.contains(part), "{said}");
+            assert!(messages.contains(part), "{messages}");
         }
 
         machine.indexed = "1.0-3";
         assert_eq!(machine.build().unwrap(), CURRENT);
-        assert!(machine.messages().contains(record.as_str()));
+        assert!(machine.messages.take().contains(record.as_str()));
         assert_eq!(machine.selector().select().unwrap().path, Some(record));
 
         machine.locked = true;

@@ -10,9 +10,9 @@ use camino::Utf8Path;
 use regent_model::config::Architecture;
 
 use super::derive::recipe;
-use super::portable::{create_directory, set_mode};
 use crate::image::debian::{DPKG, entries, strip};
 use crate::image::{ImageError, Lock, LockedPackage, Purpose};
+use crate::layout::{create_directory, write_file};
 use crate::{Build, BuildError, Builder, Derivation, Encoding, Tool, at};
 
 /// The pinned packages of each architecture but amd64.
@@ -64,8 +64,8 @@ pub(in crate::image) fn extract(package: &Utf8Path, into: &Utf8Path) -> io::Resu
     dpkg.arg("--fsys-tarfile").arg(package);
     let output = dpkg.stdin(Stdio::null()).output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(io::Error::other(said.trim().to_owned()));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(stderr.trim().to_owned()));
     }
     let mut archive = tar::Archive::new(output.stdout.as_slice());
     archive.set_preserve_permissions(true);
@@ -106,7 +106,6 @@ impl Builder for JoinedCertificates {
             create_directory(&path)?;
             path.push(name);
         }
-        fs::write(&path, bundle).map_err(at(&path))?;
-        Ok(set_mode(&path, 0o644)?)
+        Ok(write_file(&path, bundle.as_bytes(), 0o644)?)
     }
 }

@@ -9,15 +9,16 @@ use serde::Deserialize;
 use super::HostPart;
 use super::debian::{Extracted, ForeignPackages, JoinedCertificates};
 use super::image::MARKER;
-use super::portable::{PortableTools, create_directory};
+use super::portable::PortableTools;
 use crate::image::debian::entries;
-use crate::image::parts::{Layers, archive_name, binaries_for, etcd_recipe, fetch, image};
+use crate::image::parts::{Layers, archive_name, binaries, binary_in, etcd_recipe, fetch, image};
 use crate::image::recipe::{self, ImageRecipe, KubernetesRecipe, ModuleRecipe};
 use crate::image::upstream::{PROVENANCE, Release};
 use crate::image::{
     Components, EtcdVersion, ImageError, Lock, LockedPackage, PatchImage, Purpose, UpgradePath,
     build_pins, link_tree,
 };
+use crate::layout::create_directory;
 use crate::{Build, BuildError, Builder, Derivation, Encoding};
 
 type Derived = Result<Arc<Derivation>, ImageError>;
@@ -158,10 +159,7 @@ impl Target<'_> {
             module.binaries.retain(|binary, _| binary == name);
         }
         modules.retain(|_, module| !module.binaries.is_empty());
-        let built = binaries_for(lock, &modules, self.architecture)?.remove(name);
-        built.ok_or_else(|| ImageError::Unbuilt {
-            binary: name.to_owned(),
-        })
+        binary_in(&binaries(lock, &modules, self.architecture)?, name)
     }
 
     /// Upstream's image if there is one, and else regent's.
@@ -243,9 +241,7 @@ struct Directory(Vec<(String, Arc<Derivation>)>);
 impl Builder for Directory {
     fn encode(&self, encoding: &mut Encoding) {
         encoding.text("directory/1");
-        encoding.list(self.0.iter(), |encoding, (name, _)| {
-            _ = encoding.text(name);
-        });
+        encoding.texts(self.0.iter().map(|(name, _)| name));
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {

@@ -9,7 +9,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -17,6 +16,7 @@ use regent_model::config::Architecture;
 
 use super::elf;
 use crate::image::embedded;
+use crate::layout::{create_directory, set_mode, write_file};
 use crate::{Build, BuildError, Builder, Derivation, Encoding, FileError, at};
 
 const SCRIPT: &str = "server/tool";
@@ -60,7 +60,7 @@ impl Builder for PortableTools {
             let program = find(&tree, &["usr/sbin", "usr/bin"], name)?;
             wanted.extend(copy(&program, &libexec.join(name))?);
             let script = embedded::file(SCRIPT).unwrap_or_default();
-            write(&bin.join(name), script.as_bytes())?;
+            write_file(&bin.join(name), script.as_bytes(), 0o755)?;
             if name == "keepalived" {
                 // Debian's build exits unless this file is in /etc/keepalived or next to argv[0].
                 let options = find(&tree, &["etc/keepalived"], KEEPALIVED_OPTIONS)?;
@@ -98,21 +98,6 @@ fn find(tree: &Utf8Path, directories: &[&str], name: &str) -> Result<Utf8PathBuf
 /// Copies a program or library, and returns the libraries that it needs.
 fn copy(from: &Utf8Path, to: &Utf8Path) -> Result<Vec<String>, FileError> {
     let content = fs::read(from).map_err(at(from))?;
-    write(to, &content)?;
+    write_file(to, &content, 0o755)?;
     elf::needed(&content).ok_or_else(|| at(from)(io::Error::other("not a 64-bit ELF file")))
-}
-
-fn write(path: &Utf8Path, content: &[u8]) -> Result<(), FileError> {
-    fs::write(path, content).map_err(at(path))?;
-    set_mode(path, 0o755)
-}
-
-/// Creates a directory with a mode that does not depend on the umask.
-pub(super) fn create_directory(path: &Utf8Path) -> Result<(), FileError> {
-    fs::create_dir(path).map_err(at(path))?;
-    set_mode(path, 0o755)
-}
-
-pub(super) fn set_mode(path: &Utf8Path, mode: u32) -> Result<(), FileError> {
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(at(path))
 }

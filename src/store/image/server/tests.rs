@@ -3,7 +3,7 @@ use std::fs;
 use std::process::Command;
 use std::sync::Arc;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8Path;
 use regent_model::config::{Architecture, Driver, Install, KubernetesVersion, MachineSpec, Source};
 use regent_model::event::Events;
 use regent_model::fixture::planned;
@@ -12,8 +12,9 @@ use regent_model::plan::{NodeRole, Plan};
 use super::debian::ForeignPackages;
 use super::portable::PortableTools;
 use super::*;
-use crate::image::{Lock, NodeImage};
-use crate::{Build, BuildError, Builder, Derivation, Encoding, Store};
+use crate::fixture::{TempDir, default_parts, fake, lock};
+use crate::image::NodeImage;
+use crate::{Derivation, Lane, Store};
 
 /// One control-plane node and one worker, both host nodes.
 fn hosts() -> Plan {
@@ -37,7 +38,7 @@ fn kinds(needs: &Needs) -> BTreeSet<HostPart> {
 }
 
 fn built(part: HostPart, architecture: Architecture) -> Vec<Arc<Derivation>> {
-    let lock = Lock::built_in().unwrap();
+    let lock = lock();
     let foreign = ForeignPackages::from([(Architecture::Arm64, lock.packages.clone())]);
     let sources = ServerSources {
         lock: &lock,
@@ -65,8 +66,7 @@ fn host_nodes_need_no_debian_root() {
 
 #[test]
 fn a_lab_gets_age_only_for_backups() {
-    let lock = Lock::built_in().unwrap();
-    let image = crate::image::parts(&lock, KubernetesVersion::default(), Driver::Lxc).unwrap();
+    let image = default_parts(&lock(), Driver::Lxc);
     let closure = Derivation::closure(&image.named());
     assert!(!closure.iter().any(|part| part.name().contains("age-1.")));
 
@@ -137,7 +137,7 @@ fn what_arm64_cannot_have_is_refused() {
 
 #[test]
 fn the_recipe_names_only_locked_packages_and_built_in_modules() {
-    let lock = Lock::built_in().unwrap();
+    let lock = lock();
     for name in derive::recipe().unwrap().packages {
         assert!(lock.packages.iter().any(|it| it.name == name), "{name}");
     }
@@ -147,8 +147,7 @@ fn the_recipe_names_only_locked_packages_and_built_in_modules() {
 
 #[test]
 fn host_parts_join_an_image_with_a_root() {
-    let scratch = tempfile::tempdir().unwrap();
-    let store = Utf8Path::from_path(scratch.path()).unwrap();
+    let store = &*TempDir::new();
     let image = |names: &[&str]| {
         let located = names
             .iter()
@@ -176,36 +175,26 @@ fn host_parts_join_an_image_with_a_root() {
 }
 
 /// This machine's `cat` and C library, where Debian's packages have them.
-#[derive(Debug)]
-struct ThisSystem;
-
-impl Builder for ThisSystem {
-    fn encode(&self, encoding: &mut Encoding) {
-        encoding.text("this-system");
+fn this_system(out: &Utf8Path) -> std::io::Result<()> {
+    for file in [
+        "usr/bin/cat",
+        "usr/lib/x86_64-linux-gnu/libc.so.6",
+        "usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2",
+    ] {
+        let copy = out.join(file);
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::copy(format!("/{file}"), copy).unwrap();
     }
-
-    fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        for file in [
-            "usr/bin/cat",
-            "usr/lib/x86_64-linux-gnu/libc.so.6",
-            "usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2",
-        ] {
-            let copy = build.out.join(file);
-            fs::create_dir_all(copy.parent().unwrap()).unwrap();
-            fs::copy(format!("/{file}"), copy).unwrap();
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 #[test]
 fn a_tool_runs_under_its_own_name_with_its_own_libraries() {
-    let scratch = tempfile::tempdir().unwrap();
-    let root = Utf8PathBuf::try_from(scratch.path().to_owned()).unwrap();
+    let root = TempDir::new();
     let store = Store::open(&root.join("my store")).unwrap();
     let realise = |program: &str| {
         let tools = PortableTools {
-            tree: Derivation::build("system", ThisSystem).unwrap(),
+            tree: fake("system", Lane::Other, &[], this_system),
             programs: vec![program.to_owned()],
             architecture: Architecture::Amd64,
         };
@@ -223,7 +212,10 @@ fn a_tool_runs_under_its_own_name_with_its_own_libraries() {
     let output = Command::new(link)
         .args(["/proc/self/comm", "/proc/self/maps"])
         .output();
-    let said = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(said.starts_with("cat\n"), "{said}");
-    assert!(said.contains(copy.join("lib/libc.so.6").as_str()), "{said}");
+    let stdout = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(stdout.starts_with("cat\n"), "{stdout}");
+    assert!(
+        stdout.contains(copy.join("lib/libc.so.6").as_str()),
+        "{stdout}"
+    );
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
-use regent_model::config::{Driver, KubernetesVersion, Source, SourceSettings};
+use regent_model::config::{Driver, KubernetesVersion, Source};
 use regent_model::event::{Events, chain};
 use regent_model::plan::Plan;
 
@@ -114,13 +114,7 @@ impl Resolved {
         store: &Store,
         image: &AddonImage,
     ) -> Result<Option<Utf8PathBuf>, ImageError> {
-        let Request {
-            wanted,
-            locked,
-            upstream,
-            events,
-            ..
-        } = &self.request;
+        let Request { wanted, events, .. } = &self.request;
         let may_build =
             *wanted == Source::Auto && !release.pins.images.contains_key(&image.upstream);
         if may_build && store.is_valid(image.archive.path()) {
@@ -128,10 +122,8 @@ impl Resolved {
         }
         let mut pinned = release.clone();
         let mut download = || -> Result<Utf8PathBuf, ImageError> {
-            pinned.pin_images(
-                Some(upstream).filter(|_| !locked),
-                std::slice::from_ref(&image.upstream),
-            )?;
+            let names = std::slice::from_ref(&image.upstream);
+            pinned.pin_images(self.request.pin_source(), names)?;
             Ok(store.realise(&pinned.image_as(&image.upstream, &image.reference)?, events)?)
         };
         match download() {
@@ -190,12 +182,8 @@ impl Resolved {
         let Some(mut release) = self.release.clone() else {
             return Ok(None);
         };
-        let request = &self.request;
-        pin(
-            &mut release,
-            Some(&request.upstream).filter(|_| !request.locked),
-        )?;
-        request.record(&release)?;
+        pin(&mut release, self.request.pin_source())?;
+        self.request.record(&release)?;
         Ok(Some(release))
     }
 }
@@ -226,12 +214,8 @@ fn released_patch(
 
 /// Upstream's release at the lock file's pins. Its derivations name store paths, and must not be realised.
 fn pinned_release() -> Result<Release, ImageError> {
-    let (settings, registries, events) = (
-        SourceSettings::default(),
-        Default::default(),
-        Events::none(),
-    );
-    let upstream = Upstream::with_variables(&settings, &registries, &events, |_| None)?;
+    let (settings, registries) = Default::default();
+    let upstream = Upstream::with_variables(&settings, &registries, &Events::none(), |_| None)?;
     Ok(Release::new(upstream, Pins::current()?.upstream))
 }
 

@@ -5,18 +5,17 @@ mod servers;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use regent_model::event::Event;
 use regent_model::fixture::planned;
 use regent_testing::http::{Reply, Server};
 use serde_json::json;
 
 use super::*;
-use crate::image::stub::Stub;
-use crate::image::{Lock, PatchImage, recipe};
+use crate::fixture::{Messages, TempDir, default_parts, lock, stub};
+use crate::image::{PatchImage, recipe};
 use crate::oci::{Descriptor, Digest};
 use crate::{Derivation, Sha256, Tree};
 
@@ -117,34 +116,25 @@ fn closed_port() -> String {
 
 /// A project directory with a store of its own.
 struct Project {
-    _scratch: tempfile::TempDir,
-    directory: Utf8PathBuf,
-    said: Arc<Mutex<String>>,
+    directory: TempDir,
+    messages: Messages,
 }
 
 impl Project {
     fn new() -> Self {
-        let scratch = tempfile::tempdir().unwrap();
         Self {
-            directory: Utf8Path::from_path(scratch.path()).unwrap().to_owned(),
-            _scratch: scratch,
-            said: Arc::default(),
+            directory: TempDir::new(),
+            messages: Messages::default(),
         }
     }
 
     fn request(&self, wanted: Source, base: &str) -> Request {
-        let said = Arc::clone(&self.said);
-        let events = Events::new(move |event| match event {
-            Event::Note { text } | Event::Progress { what: text, .. } => {
-                *said.lock().unwrap() += &format!("{text}\n");
-            }
-            _ => {}
-        });
+        let events = self.messages.events();
         let (settings, registries) = (SourceSettings::default(), BTreeMap::new());
         let mirror = |_: &str| Some(base.to_owned());
         Request {
             store: self.directory.join("store"),
-            directory: self.directory.clone(),
+            directory: self.directory.to_path_buf(),
             version: KubernetesVersion::default(),
             driver: Driver::Lxc,
             wanted,
@@ -180,9 +170,9 @@ impl Project {
         Ok(image_of(parts.iter().map(located).collect()))
     }
 
-    fn assert_said(&self, expected: &str) {
-        let said = std::mem::take(&mut *self.said.lock().unwrap());
-        assert!(said.contains(expected), "{said}");
+    fn assert_reported(&self, expected: &str) {
+        let message = self.messages.take();
+        assert!(message.contains(expected), "{message}");
     }
 
     /// Checks that every stored path is sound, that none is named `absent`, and that nothing temporary is left.
@@ -204,10 +194,6 @@ fn image_of(parts: Vec<(String, Utf8PathBuf)>) -> NodeImage {
     }
 }
 
-fn lock() -> Lock {
-    Lock::parse(super::super::embedded::LOCK, "regent.lock".into()).unwrap()
-}
-
 #[test]
 fn the_variable_overrides_the_file() {
     assert_eq!(overridden(Source::Upstream, "").unwrap(), Source::Upstream);
@@ -221,10 +207,10 @@ fn the_variable_overrides_the_file() {
 fn upstream_s_files_and_images_are_pinned_and_stored_unchanged() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
     let resolved = project.request(Source::Auto, mirror.base()).resolve();
-    project.assert_said("comes from upstream: its servers answer");
+    project.assert_reported("comes from upstream: its servers answer");
     let node = project.download(&resolved.unwrap()).unwrap();
     let version = KubernetesVersion::default();
-    project.assert_said(&format!("download kubelet-{version}"));
+    project.assert_reported(&format!("download kubelet-{version}"));
     assert_eq!(source_of(&node.parts), Source::Upstream);
 
     for (binary, content) in [
@@ -253,7 +239,7 @@ fn upstream_s_files_and_images_are_pinned_and_stored_unchanged() {
     // The second run needs no network, and neither does a project that shares the store.
     for why in ["regent.lock pins it", "the store has it"] {
         let again = project.request(Source::Auto, &closed_port()).resolve();
-        project.assert_said(why);
+        project.assert_reported(why);
         assert_eq!(project.download(&again.unwrap()).unwrap(), node);
         assert_eq!(fs::read_to_string(project.lock_file()).unwrap(), text);
         fs::remove_file(project.lock_file()).unwrap();
@@ -299,7 +285,7 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
         let project = Project::new();
         let resolved = project.request(Source::Auto, base).resolve().unwrap();
         assert!(resolved.release.is_none());
-        project.assert_said(
+        project.assert_reported(
             "is built from source: upstream is unreachable (cannot reach http://127.0.0.",
         );
         assert!(!project.lock_file().exists());
@@ -317,8 +303,8 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
         });
         let project = Project::new();
         let error = project.request(Source::Auto, mirror.base()).resolve();
-        let said = chain(&error.unwrap_err());
-        assert!(said.contains(cause), "{said}");
+        let message = chain(&error.unwrap_err());
+        assert!(message.contains(cause), "{message}");
         assert!(!project.lock_file().exists());
     }
 }
@@ -349,13 +335,8 @@ fn auto_waits_for_a_slow_server() {
         None
     });
     let project = Project::new();
-    assert!(
-        !project
-            .request(Source::Auto, slow.base())
-            .resolve()
-            .unwrap()
-            .is_build()
-    );
+    let resolved = project.request(Source::Auto, slow.base()).resolve();
+    assert!(!resolved.unwrap().is_build());
 }
 
 /// HUB-LIMIT. The limit may be reached before the lookup, or after it.
@@ -375,7 +356,7 @@ fn auto_builds_an_add_on_whose_registry_limits_requests() {
         let downloaded = resolved.download_addon(&mut release, &project.store(), image);
         if wanted == Source::Auto {
             assert_eq!(downloaded.unwrap(), None);
-            project.assert_said("429");
+            project.assert_reported("429");
         } else {
             assert!(downloaded.unwrap_err().is_unreachable());
         }
@@ -399,10 +380,10 @@ fn a_build_sends_no_request() {
 
     // A stand-in for a finished build, at the path of the real one.
     let store = project.store();
-    let built = parts(&lock(), KubernetesVersion::default(), Driver::Lxc).unwrap();
+    let built = default_parts(&lock(), Driver::Lxc);
     let mut built = built.built_from.into_iter();
     let kubelet = built.find(|it| it.name().starts_with("kubelet-")).unwrap();
-    let stub = Stub(&[("", "ELF")]).derivation("stub");
+    let stub = stub("stub", &[("", "ELF")]);
     let stored = store.realise(&stub, &Events::none()).unwrap();
     fs::rename(stored, store.output(kubelet.path())).unwrap();
     let mut registration = store.registration(stub.path()).unwrap();
@@ -410,7 +391,7 @@ fn a_build_sends_no_request() {
     let file = store.registry_file(kubelet.path());
     registration.save(&file).unwrap();
     assert!(request(Source::Auto).resolve().unwrap().release.is_none());
-    project.assert_said("is built from source: the store has it");
+    project.assert_reported("is built from source: the store has it");
     assert_eq!(mirror.requests().len(), 0);
 }
 
@@ -453,9 +434,9 @@ fn a_file_that_differs_from_its_pin_is_an_error_even_with_new_checksums() {
         is_kubelet.then(|| upstream_reply(path, &|_| b"another kubelet".into()))
     });
     let resolved = project.request(Source::Auto, changed.base()).resolve();
-    let said = chain(&project.download(&resolved.unwrap()).unwrap_err());
-    assert!(said.starts_with("http://127.0.0.1:"), "{said}");
-    assert!(said.contains("but the lock file expects"), "{said}");
+    let message = chain(&project.download(&resolved.unwrap()).unwrap_err());
+    assert!(message.starts_with("http://127.0.0.1:"), "{message}");
+    assert!(message.contains("but the lock file expects"), "{message}");
     project.assert_intact("kubelet-");
 }
 
@@ -474,8 +455,8 @@ fn a_bad_archive_is_refused() {
         });
         let project = Project::new();
         let resolved = project.request(Source::Upstream, mirror.base()).resolve();
-        let said = chain(&project.download(&resolved.unwrap()).unwrap_err());
-        assert!(said.contains(cause), "{said}");
+        let message = chain(&project.download(&resolved.unwrap()).unwrap_err());
+        assert!(message.contains(cause), "{message}");
         project.assert_intact("unpacked-crictl");
         assert!(!project.store().root().join("crictl").exists());
     }

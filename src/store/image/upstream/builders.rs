@@ -15,6 +15,7 @@ use super::layout::Asset;
 use super::{SIZE_LIMIT, Upstream};
 use crate::download::{finish, partial};
 use crate::image::parts::encode_architecture;
+use crate::layout::{create_directory, set_mode, write_file};
 use crate::oci::{Digest, Manifest, Reference};
 use crate::{
     Build, BuildError, Builder, Derivation, DownloadError, Encoding, Lane, Sha256, at, remove,
@@ -42,7 +43,7 @@ impl Builder for ReleasedFile {
         let part = partial(&build.cache, &format!("{}-{}", self.sha256, build.name()))?;
         self.upstream.download(&self.asset, self.sha256, &part)?;
         finish(&part, &build.out)?;
-        Ok(make_executable(&build.out).map_err(at(&build.out))?)
+        Ok(set_mode(&build.out, 0o755)?)
     }
 }
 
@@ -102,8 +103,7 @@ impl Builder for ReleasedImage {
         )?;
         self.upstream.report(&self.name, total, total);
         remove(&blobs)?;
-        let mode = PermissionsExt::from_mode(0o644);
-        Ok(fs::set_permissions(&build.out, mode).map_err(at(&build.out))?)
+        Ok(set_mode(&build.out, 0o644)?)
     }
 }
 
@@ -122,8 +122,7 @@ impl Builder for Programs {
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         let (archive, out) = (build.input(&self.0), &build.out);
-        let created = fs::create_dir(out).and_then(|()| make_executable(out));
-        created.map_err(at(out))?;
+        create_directory(out)?;
         let unpack = || {
             each_file(File::open(&archive)?, |path, mode, mut content| {
                 let Some(name) = path.file_name().filter(|_| mode & 0o111 != 0) else {
@@ -213,10 +212,7 @@ impl Builder for Provenance {
     }
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        let mode = PermissionsExt::from_mode(0o644);
-        let written = fs::write(&build.out, &self.text);
-        let written = written.and_then(|()| fs::set_permissions(&build.out, mode));
-        Ok(written.map_err(at(&build.out))?)
+        Ok(write_file(&build.out, self.text.as_bytes(), 0o644)?)
     }
 }
 
@@ -257,10 +253,6 @@ fn write_program(content: &mut impl Read, path: &Path) -> io::Result<()> {
     let mut file = io::BufWriter::with_capacity(1 << 17, File::create(path)?);
     io::copy(content, &mut file)?;
     io::Write::flush(&mut file)?;
-    make_executable(path)
-}
-
-fn make_executable(path: impl AsRef<Path>) -> io::Result<()> {
     fs::set_permissions(path, PermissionsExt::from_mode(0o755))
 }
 

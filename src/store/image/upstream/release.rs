@@ -11,13 +11,14 @@ use regent_model::config::{Architecture, KubernetesVersion};
 use serde::{Deserialize, Serialize};
 
 use super::Upstream;
-use super::builders::{ImageProgram, Program, Programs, Provenance, ReleasedFile, ReleasedImage};
+use super::builders::{Program, Programs, Provenance, ReleasedFile, ReleasedImage};
 use super::layout::{self, Asset};
 use crate::image::node_image::ImageError;
 use crate::image::node_root::CNI_PLUGINS;
 use crate::image::parts::archive_name;
 use crate::image::recipe::{self, KubernetesRecipe};
 use crate::oci::{Digest, Reference};
+use crate::schedule::join_all;
 use crate::{Derivation, DownloadError, Sha256, StoreError};
 
 /// The start of the name of the part that lists a node image's pins. Only an image from upstream has it.
@@ -108,9 +109,7 @@ impl Projects {
             let mut modules = recipe.modules.values();
             let module = modules.find(|module| module.binaries.contains_key(binary));
             let version = module.map(|module| module.version.clone());
-            version.ok_or_else(|| ImageError::Unbuilt {
-                binary: binary.to_owned(),
-            })
+            version.ok_or_else(|| ImageError::unbuilt(binary))
         };
         let images = recipe.images.iter().map(|image| image.reference.clone());
         // cri-tools follows Kubernetes' minor versions, but may be released after a new one.
@@ -201,14 +200,11 @@ impl Release {
         assets: &[Asset],
         images: &[String],
     ) -> Result<(), ImageError> {
-        let UpstreamPins {
-            files,
-            images: digests,
-        } = &self.pins;
+        let pins = &self.pins;
         let assets = assets
             .iter()
-            .filter(|it| !files.contains_key(&self.pins.chosen(it).key()));
-        let images = images.iter().filter(|it| !digests.contains_key(*it));
+            .filter(|it| !pins.files.contains_key(&pins.chosen(it).key()));
+        let images = images.iter().filter(|it| !pins.images.contains_key(*it));
         let Some(from) = from else {
             let mut missing = assets.map(Asset::key).chain(images.cloned());
             return missing.next().map_or(Ok(()), |what| Err(unpinned(what)));
@@ -232,11 +228,7 @@ impl Release {
         let results: Vec<_> = thread::scope(|scope| {
             let files = assets.map(|asset| scope.spawn(move || file(asset)));
             let images = images.map(|name| scope.spawn(move || image(name)));
-            let lookups: Vec<_> = files.chain(images).collect();
-            let joined = lookups.into_iter().map(|lookup| lookup.join());
-            joined
-                .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
+            join_all(files.chain(images))
         });
         let mut errors = Vec::new();
         for result in results {
@@ -261,26 +253,12 @@ impl Release {
         for name in &projects.images {
             images.insert(name.clone(), self.image(name)?);
         }
-        for name in KUBERNETES {
-            binaries.insert(name.into(), self.file(Asset::kubernetes(name, version))?);
+        let programs = [KUBERNETES, CONTROL_PLANE, CONTAINERD].concat();
+        for name in programs.into_iter().chain(["crictl", "runc"]) {
+            let program = self.program(version, recipe, name, Architecture::Amd64)?;
+            binaries.extend(program.map(|program| (name.to_owned(), program)));
         }
-        for name in CONTROL_PLANE {
-            let image = self.image(&format!("{REGISTRY}{name}:v{version}"))?;
-            let program = ImageProgram { image, name };
-            let program = Derivation::build(&format!("{name}-{version}"), program)?;
-            binaries.insert(name.into(), program);
-        }
-        let Projects {
-            containerd,
-            crictl,
-            cni_plugins,
-            ..
-        } = &projects;
-        binaries.extend(self.programs(Asset::containerd(containerd), containerd, &CONTAINERD)?);
-        binaries.extend(self.programs(Asset::crictl(crictl), crictl, &["crictl"])?);
-        binaries.insert("runc".into(), self.file(Asset::runc(&projects.runc))?);
-        let plugins = Programs(self.file(Asset::cni_plugins(cni_plugins))?);
-        let plugins = Derivation::build(&format!("cni-plugins-{cni_plugins}"), plugins)?;
+        let plugins = self.cni_plugins(version, recipe, Architecture::Amd64)?;
         binaries.insert(CNI_PLUGINS.into(), plugins);
         binaries.insert(PROVENANCE.into(), self.provenance(&projects)?);
 

@@ -77,7 +77,7 @@ fn arm64_has_its_own_pins_files_and_manifests() {
     let request = project.request(Source::Auto, mirror.base());
     let request = request.needing(needs(&DOWNLOADED, Architecture::Arm64));
     let node = request.complete(None).unwrap();
-    project.assert_said("only upstream has runc for arm64");
+    project.assert_reported("only upstream has runc for arm64");
     let runc = node.program("runc", Architecture::Arm64).unwrap();
     assert_eq!(fs::read_to_string(runc).unwrap(), "runc.arm64");
     node.program("runc", Architecture::Amd64).unwrap_err();
