@@ -2,24 +2,25 @@
 //! connection, so a lost control-plane node fails at most one.
 
 mod error;
+mod pages;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hyper::Method;
-use k8s_openapi::List;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use serde::Deserialize;
+use k8s_openapi::{List, ListableResource};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::ApiError;
+pub(crate) use self::pages::{Page, first_page};
 use regent_clients::kubernetes::VERIFICATION;
-use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
+use regent_load::{Answer, Endpoint, Object, get, send};
 use regent_model::config::layout::API_PORT;
 use regent_model::node_time;
 
@@ -38,9 +39,6 @@ const WORKLOAD: &str = "regent-verify";
 
 /// The image of the workload's pods, which every node has.
 const PAUSE: &str = "registry.k8s.io/pause:3.10.1";
-
-/// The page size of the final read: what kubectl uses.
-const PAGE: u32 = 500;
 
 /// The deadline of the final quorum read. Writes normally resume within seconds of a fault.
 const FINAL_READ: Duration = Duration::from_secs(60);
@@ -64,12 +62,6 @@ pub(super) struct Api {
     timeout: Duration,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    metadata: Metadata,
-    items: Vec<Object>,
-}
-
 impl Api {
     /// Creates a client whose requests fail after `timeout`.
     pub(super) fn new(endpoint: Endpoint, timeout: Duration) -> Self {
@@ -83,39 +75,29 @@ impl Api {
 
     /// Lists the nodes.
     pub(super) async fn nodes(&self) -> Result<Vec<Node>, ApiError> {
-        let list: List<Node> = self.list("list the nodes", "/api/v1/nodes").await?;
-        Ok(list.items)
+        self.list("list the nodes", "/api/v1/nodes").await
     }
 
     /// Returns the API servers' addresses from the `kubernetes` EndpointSlice.
     pub(super) async fn servers(&self) -> Result<Vec<SocketAddr>, ApiError> {
         let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?fieldSelector=metadata.name%3Dkubernetes";
-        let list: List<EndpointSlice> = self.list("list the API servers", path).await?;
+        let slices: Vec<EndpointSlice> = self.list("list the API servers", path).await?;
         let mut servers = Vec::new();
-        for slice in list.items {
-            let ports = slice.ports.into_iter().flatten();
-            let port = ports
-                .filter_map(|port| u16::try_from(port.port?).ok())
-                .next();
-            let addresses = slice
-                .endpoints
-                .into_iter()
-                .flat_map(|endpoint| endpoint.addresses);
+        for slice in slices {
+            let mut ports = slice.ports.iter().flatten();
+            let port = ports.find_map(|port| u16::try_from(port.port?).ok());
+            let addresses = slice.endpoints.iter().flat_map(|it| &it.addresses);
             let addresses = addresses.filter_map(|address| address.parse().ok());
-            servers.extend(addresses.zip(std::iter::repeat(port.unwrap_or(API_PORT))));
+            servers.extend(addresses.map(|ip| SocketAddr::new(ip, port.unwrap_or(API_PORT))));
         }
-        Ok(servers
-            .into_iter()
-            .map(|(address, port)| SocketAddr::new(address, port))
-            .collect())
+        Ok(servers)
     }
 
     /// Returns which nodes hold the leases of `kube-system`, by lease.
     pub(super) async fn leases(&self) -> Result<BTreeMap<String, String>, ApiError> {
         let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-        let list: List<Lease> = self.list("list the leases", path).await?;
-        let held = list
-            .items
+        let leases: Vec<Lease> = self.list("list the leases", path).await?;
+        let held = leases
             .into_iter()
             .filter_map(|lease| Some((lease.metadata.name?, lease.spec?.holder_identity?)));
         // The identity is `m2_8f6c…`: the node's name and a process's ID.
@@ -126,26 +108,21 @@ impl Api {
     /// Returns when a node's kubelet last renewed its lease, as the API's text.
     pub(super) async fn heartbeat(&self, node: &str) -> Result<Option<String>, ApiError> {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
-        let lease: Lease = self.list("get a node's Lease", &path).await?;
+        let lease: Lease = self.get("get a node's Lease", &path).await?;
         let renewed = lease.spec.and_then(|spec| spec.renew_time);
         Ok(renewed.map(|time| time.0.to_string()))
     }
 
     /// Lists the pods of a namespace.
     pub(super) async fn pods(&self, namespace: &str) -> Result<Vec<Pod>, ApiError> {
-        self.pods_at(&format!("/api/v1/namespaces/{namespace}/pods"))
-            .await
+        let path = format!("/api/v1/namespaces/{namespace}/pods");
+        self.list("list the pods", &path).await
     }
 
     /// Lists the workload's pods, without the probe pods in the same namespace.
     pub(super) async fn workload(&self, namespace: &str) -> Result<Vec<Pod>, ApiError> {
         let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app%3D{WORKLOAD}");
-        self.pods_at(&path).await
-    }
-
-    async fn pods_at(&self, path: &str) -> Result<Vec<Pod>, ApiError> {
-        let list: List<Pod> = self.list("list the pods", path).await?;
-        Ok(list.items)
+        self.list("list the pods", &path).await
     }
 
     /// Creates the load's namespace.
@@ -159,9 +136,7 @@ impl Api {
         let body = json!({
             "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels},
         });
-        self.create::<IgnoredAny>("/api/v1/namespaces", "", body)
-            .await?;
-        Ok(())
+        self.make("", body).await
     }
 
     /// Creates the [`ANCHOR`]; returns the resource version from which the load's watches start.
@@ -169,8 +144,7 @@ impl Api {
         let body = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": ANCHOR}, "data": {"content": ANCHOR},
         });
-        let path = format!("/api/v1/namespaces/{namespace}/configmaps");
-        let made: Object = self.create(&path, namespace, body).await?;
+        let made: Object = self.create(namespace, body).await?;
         let version = made.version();
         version.ok_or_else(|| ApiError::new("read the anchor's resource version", Outcome::Body))
     }
@@ -187,24 +161,12 @@ impl Api {
     /// Deletes every namespace with this owner label.
     pub(super) async fn remove_namespaces_of(&self, owner: &str) -> Result<(), ApiError> {
         let path = format!("/api/v1/namespaces?labelSelector={OWNER}%3D{owner}");
-        let left: List<Namespace> = self
+        let left: Vec<Namespace> = self
             .list("list the namespaces of earlier runs", &path)
             .await?;
-        for name in left.items.into_iter().filter_map(|left| left.metadata.name) {
+        for name in left.into_iter().filter_map(|left| left.metadata.name) {
             self.remove_namespace(&name).await?;
         }
-        Ok(())
-    }
-
-    /// Creates the workload: idle pods spread over the workers.
-    pub(super) async fn make_workload(
-        &self,
-        namespace: &str,
-        replicas: u32,
-    ) -> Result<(), ApiError> {
-        let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-        self.create::<IgnoredAny>(&path, namespace, workload(replicas))
-            .await?;
         Ok(())
     }
 
@@ -214,32 +176,14 @@ impl Api {
         namespace: &str,
         body: Value,
     ) -> Result<Ipv4Addr, ApiError> {
-        let path = format!("/api/v1/namespaces/{namespace}/services");
-        let made: Service = self.create(&path, namespace, body).await?;
+        let made: Service = self.create(namespace, body).await?;
         let address = made.spec.and_then(|spec| spec.cluster_ip?.parse().ok());
         address.ok_or_else(|| ApiError::new("read the Service's cluster IP", Outcome::Body))
     }
 
-    /// Creates a DaemonSet.
-    pub(super) async fn make_daemon_set(
-        &self,
-        namespace: &str,
-        body: Value,
-    ) -> Result<(), ApiError> {
-        let path = format!("/apis/apps/v1/namespaces/{namespace}/daemonsets");
-        self.create::<IgnoredAny>(&path, namespace, body).await?;
-        Ok(())
-    }
-
-    /// Creates any object of a namespace in the collection at `path`.
-    pub(super) async fn make(
-        &self,
-        path: &str,
-        namespace: &str,
-        body: Value,
-    ) -> Result<(), ApiError> {
-        self.create::<IgnoredAny>(path, namespace, body).await?;
-        Ok(())
+    /// Like [`Self::create`], without the result.
+    pub(super) async fn make(&self, namespace: &str, body: Value) -> Result<(), ApiError> {
+        self.create::<IgnoredAny>(namespace, body).await.map(drop)
     }
 
     /// Runs `wait`, which waits for the pods of a controller. The API server rejects those pods to the controller and
@@ -296,20 +240,19 @@ impl Api {
         let path = format!(
             "/api/v1/namespaces/{namespace}/events?fieldSelector=reason%3DFailedCreate,involvedObject.name{owner}"
         );
-        let events = self.list::<List<Event>>("list the events", &path).await;
-        let events = events.map(|list| list.items).unwrap_or_default();
+        let events = self.list::<Event>("list the events", &path).await;
+        let events = events.unwrap_or_default();
         events.iter().filter_map(ApiError::of_event).collect()
     }
 
     /// Reads back every write. Without a resource version, the list goes through etcd's quorum.
     pub(super) async fn stored(&self, namespace: &str) -> Result<Vec<Stored>, ApiError> {
         let what = "read back the writes";
-        let mut stored = Vec::new();
-        let mut next = String::new();
-        loop {
-            let path =
-                format!("/api/v1/namespaces/{namespace}/configmaps?limit={PAGE}&continue={next}");
-            let page: Page = self.list(what, &path).await?;
+        let collection = format!("/api/v1/namespaces/{namespace}/configmaps");
+        let (mut stored, mut next) = (Vec::new(), Some(first_page(&collection)));
+        while let Some(path) = next {
+            let page: Page<Vec<Object>> = self.get(what, &path).await?;
+            next = page.next(&collection);
             for object in page.items {
                 let version = object
                     .version()
@@ -320,11 +263,8 @@ impl Api {
                     content: object.data.content,
                 });
             }
-            if page.metadata.next.is_empty() {
-                return Ok(stored);
-            }
-            next = page.metadata.next;
         }
+        Ok(stored)
     }
 
     /// Retries [`Self::stored`] for up to a minute. After an interrupt, the current attempt is the last.
@@ -352,7 +292,14 @@ impl Api {
         self.bounded("get /readyz", &[200], request).await.is_ok()
     }
 
-    async fn list<T: DeserializeOwned>(&self, what: &str, path: &str) -> Result<T, ApiError> {
+    async fn list<T>(&self, what: &str, path: &str) -> Result<Vec<T>, ApiError>
+    where
+        T: ListableResource + DeserializeOwned,
+    {
+        Ok(self.get::<List<T>>(what, path).await?.items)
+    }
+
+    async fn get<T: DeserializeOwned>(&self, what: &str, path: &str) -> Result<T, ApiError> {
         let request = get(&self.endpoint, path);
         parsed(what, &self.bounded(what, &[200], request).await?)
     }
@@ -361,7 +308,6 @@ impl Api {
     /// object.
     async fn create<T: DeserializeOwned>(
         &self,
-        path: &str,
         namespace: &str,
         body: Value,
     ) -> Result<T, ApiError> {
@@ -371,12 +317,8 @@ impl Api {
             "" => format!("create {kind} {name}"),
             _ => format!("create {kind} {namespace}/{name}"),
         };
-        let request = send(
-            &self.endpoint,
-            Method::POST,
-            path,
-            self.endpoint.labelled(body),
-        );
+        let (path, body) = (collection(namespace, &body), self.endpoint.labelled(body));
+        let request = send(&self.endpoint, Method::POST, &path, body);
         let api = Self::new(self.endpoint.clone(), self.timeout.max(CREATE_TIMEOUT));
         parsed(&what, &api.bounded(&what, &[201], request).await?)
     }
@@ -400,7 +342,19 @@ fn parsed<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T, ApiErro
     serde_json::from_slice(&answer.body).map_err(|_| ApiError::new(what, Outcome::Body))
 }
 
-fn workload(replicas: u32) -> Value {
+/// The path at which an object is created. Its kind must form the plural with a plain `s`.
+pub(super) fn collection(namespace: &str, object: &Value) -> String {
+    let version = object["apiVersion"].as_str().unwrap_or_default();
+    let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
+    let root = if version == "v1" { "api" } else { "apis" };
+    match namespace {
+        "" => format!("/{root}/{version}/{kind}s"),
+        _ => format!("/{root}/{version}/namespaces/{namespace}/{kind}s"),
+    }
+}
+
+/// The workload: idle pods spread over the workers.
+pub(super) fn deployment(replicas: u32) -> Value {
     let labels = json!({"app": WORKLOAD});
     json!({
         "apiVersion": "apps/v1",

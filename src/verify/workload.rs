@@ -8,7 +8,7 @@ use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::Plan;
 
-use super::api::Api;
+use super::api::{Api, deployment};
 use super::observation::PodState;
 
 /// Idle pods start in 2 to 4 s; a busy host may take ten times as long.
@@ -39,7 +39,7 @@ pub(super) fn replicas(plan: &Plan) -> u32 {
 
 /// Creates the workload, and waits until every pod is Ready.
 pub(super) async fn make(api: &Api, namespace: &str, replicas: u32) -> Result<(), WorkloadError> {
-    api.make_workload(namespace, replicas).await?;
+    api.make(namespace, deployment(replicas)).await?;
     api.await_pods(namespace, await_ready(api, namespace, replicas))
         .await
 }

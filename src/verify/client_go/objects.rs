@@ -9,26 +9,18 @@ pub(crate) const NAME: &str = "regent-client-go";
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// Returns the objects in the order of their creation, each with the path of its collection.
-pub(super) fn objects(
-    plan: &Plan,
-    namespace: &str,
-    nodes: &[NodeName],
-    image: &str,
-) -> Vec<(String, Value)> {
+/// Returns the objects in the order of their creation.
+pub(super) fn objects(plan: &Plan, namespace: &str, nodes: &[NodeName], image: &str) -> Vec<Value> {
     let servers = plan.control_plane().count();
     let leases = nodes.iter().flat_map(|node| {
         (0..servers).map(move |number| format!("{}{number}", lease_prefix(node.as_str())))
     });
     let leases: Vec<_> = leases.collect();
     let object = |version: &str, kind: &str, name: &str, mut body: Value| {
-        let root = if version == "v1" { "api" } else { "apis" };
-        let collection = kind.to_lowercase();
         body["apiVersion"] = version.into();
         body["kind"] = kind.into();
         body["metadata"] = json!({"name": name});
-        let path = format!("/{root}/{version}/namespaces/{namespace}/{collection}s");
-        (path, body)
+        body
     };
     let role = json!({"rules": [
         {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "watch"]},
@@ -101,17 +93,14 @@ mod tests {
     fn the_pods_may_update_only_their_own_leases() {
         let nodes = ["w1", "w2"].map(|name| name.parse().unwrap());
         let objects = objects(&planned(|_| {}), "test", &nodes, "image:1");
-        let of = |kind: &'static str| {
-            let bodies = objects.iter().map(|(_, body)| body);
-            bodies.filter(move |body| body["kind"] == kind)
-        };
+        let of = |kind: &'static str| objects.iter().filter(move |body| body["kind"] == kind);
         let leases: Vec<_> = of("Lease").map(|it| &it["metadata"]["name"]).collect();
         assert_eq!(leases.len(), 6);
         let rules = &of("Role").next().unwrap()["rules"];
         assert_eq!(rules[1]["resourceNames"], json!(leases));
         let text = objects
             .iter()
-            .map(|(path, body)| format!("{path}\n{body:#}\n"));
+            .map(|body| format!("{}\n{body:#}\n", crate::api::collection("test", body)));
         insta::assert_snapshot!(text.collect::<String>());
     }
 }

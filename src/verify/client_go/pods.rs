@@ -100,8 +100,8 @@ impl Pods<'_> {
         let nodes = self.nodes.iter();
         let imports = nodes.map(|node| reconcile::give_archive(site, node, &reference, &archive));
         try_join_all(imports).await.map_err(Box::new)?;
-        for (path, body) in objects(&site.plan, self.namespace, &self.nodes, &reference) {
-            api.make(&path, self.namespace, body).await?;
+        for body in objects(&site.plan, self.namespace, &self.nodes, &reference) {
+            api.make(self.namespace, body).await?;
         }
         Ok(())
     }

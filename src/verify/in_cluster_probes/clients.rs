@@ -111,7 +111,7 @@ impl<'a> Clients<'a> {
     pub(crate) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
         let service = api.make_service(self.namespace, service()).await?;
         let clients = clients(&self.site.plan, service, load);
-        api.make_daemon_set(self.namespace, clients).await?;
+        api.make(self.namespace, clients).await?;
         let all_served = async {
             let begun = join_all(self.nodes().map(|node| self.served(node, LAST))).await;
             begun.into_iter().collect::<Result<(), ClientsError>>()

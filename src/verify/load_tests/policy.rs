@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::fake::{DENIED, Fake, Mode};
-use crate::api::{Api, ApiError};
+use crate::api::{Api, ApiError, deployment};
 use crate::fixture::evidence;
 use crate::{History, Probed, VerifyError, Watched, judge, kubeconfig, probe, summary};
 
@@ -56,7 +56,7 @@ async fn pods_get_the_labels_and_keep_those_of_their_selector() {
     let (fake, endpoint) = with_policy().await;
     let api = Api::new(owned(endpoint), Duration::from_secs(30));
     api.make_namespace("test", "verify").await.unwrap();
-    api.make_workload("test", 1).await.unwrap();
+    api.make("test", deployment(1)).await.unwrap();
     assert_eq!(
         fake.objects("Namespace")[0]["metadata"]["labels"]["owner"],
         "ada"

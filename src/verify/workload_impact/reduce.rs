@@ -30,9 +30,6 @@ partial! {
         namespace: String,
         uid: String,
         pub(super) resource_version: String,
-        /// The token of a list's next page.
-        #[serde(rename = "continue")]
-        pub(super) next: String,
         deletion_timestamp: Option<IgnoredAny>,
         labels: Labels,
         owner_references: Vec<Reference>,

@@ -20,11 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::line::{Kind, Line, State};
 use super::log::Log;
-use super::reduce::{Metadata, Object};
+use super::reduce::Object;
+use crate::api::{Page, first_page};
 use crate::clock::{Clock, Moment};
-
-/// The page size of lists: what kubectl uses.
-const PAGE: usize = 500;
 
 /// The largest page or event that is read.
 const MAX_BYTES: usize = 128 << 20;
@@ -124,12 +122,6 @@ enum Stop {
 }
 
 #[derive(Deserialize)]
-struct Page {
-    metadata: Metadata,
-    items: Option<Vec<Object>>,
-}
-
-#[derive(Deserialize)]
 struct Event<T> {
     #[serde(rename = "type")]
     change: String,
@@ -203,23 +195,23 @@ impl Watch {
     }
 
     async fn list(&mut self, client: &mut Client) -> Result<(), Stop> {
-        let (kind, mut next, mut names) = (self.kind, String::new(), HashSet::new());
-        loop {
-            let token = utf8_percent_encode(&next, NON_ALPHANUMERIC).to_string();
-            let path = format!("{}?limit={PAGE}&continue={token}", kind.path());
+        let (kind, mut names) = (self.kind, HashSet::new());
+        let mut path = first_page(kind.path());
+        self.version = loop {
             let response = accepted(within(PAGE_TIMEOUT, client.get(&path)).await?).await?;
             let bytes = within(PAGE_TIMEOUT, body(response)).await?;
-            let page: Page = serde_json::from_slice(&bytes).map_err(malformed)?;
+            let page: Page<Option<Vec<Object>>> =
+                serde_json::from_slice(&bytes).map_err(malformed)?;
+            let next = page.next(kind.path());
             for object in page.items.into_iter().flatten() {
                 names.insert(object.name());
                 self.apply(object)?;
             }
-            next = page.metadata.next;
-            if next.is_empty() {
-                self.version = Some(page.metadata.resource_version);
-                break;
+            match next {
+                Some(next) => path = next,
+                None => break Some(page.metadata.resource_version),
             }
-        }
+        };
         self.current_at = self.clock.now();
         let mut log = self.log.lock();
         log.keep_only(kind, &names, self.current_at);
