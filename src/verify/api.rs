@@ -6,7 +6,7 @@ mod pages;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::Method;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -23,6 +23,7 @@ use regent_clients::kubernetes::VERIFICATION;
 use regent_load::{Answer, Endpoint, Object, get, send};
 use regent_model::config::layout::API_PORT;
 use regent_model::node_time;
+use regent_model::wait::Wait;
 
 use super::clock::Clock;
 use super::history::Stored;
@@ -273,15 +274,13 @@ impl Api {
         namespace: &str,
         interrupt: &CancellationToken,
     ) -> Result<Vec<Stored>, ApiError> {
-        let end = Instant::now() + node_time::on_host(FINAL_READ);
+        let wait = Wait::new(FINAL_READ, Duration::from_millis(500));
         // The response is larger than any other in the run.
         let api = Self::new(self.endpoint.clone(), 5 * self.timeout);
         loop {
-            match api.stored(namespace).await {
-                Err(_) if Instant::now() <= end && !interrupt.is_cancelled() => {
-                    node_time::sleep(Duration::from_millis(500)).await;
-                }
-                read => return read,
+            let read = api.stored(namespace).await;
+            if read.is_ok() || interrupt.is_cancelled() || !wait.again().await {
+                return read;
             }
         }
     }

@@ -2,14 +2,12 @@
 //! serves lists from its watch cache, which proves nothing about etcd.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use regent_clients::etcd::{self, Client, Consistency, EtcdError};
 use regent_model::name::NodeName;
-use regent_model::node_time;
-use tokio::time::Instant;
+use regent_model::wait;
 
 use super::etcd::Etcd;
 use super::history::Kept;
@@ -40,7 +38,7 @@ pub(super) async fn read(
         .iter()
         .filter(|(node, _)| !without.contains(node))
         .collect();
-    let quorum = attempt(|| async {
+    let quorum = retry(async || {
         let mut last = None;
         for (_, at) in &living {
             match keys(&client, **at, &maps, Consistency::Linearizable, 0).await {
@@ -48,24 +46,18 @@ pub(super) async fn read(
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.map_or("no member is available".to_owned(), |error| {
-            error.to_string()
-        }))
+        Err(last)
     });
     let (revision, keys_of_quorum) = match quorum.await {
         Ok(found) => found,
-        Err(why) => return (Vec::new(), vec![format!("cannot read from etcd: {why}")]),
-    };
-    let own = living.iter().map(|(node, at)| {
-        let (client, maps) = (&client, &maps);
-        async move {
-            let asked = || async {
-                let how = Consistency::Serializable;
-                let found = keys(client, **at, maps, how, revision).await;
-                found.map_err(|error| error.to_string())
-            };
-            (*node, attempt(asked).await)
+        Err(last) => {
+            let why = last.map_or("no member is available".to_owned(), |it| it.to_string());
+            return (Vec::new(), vec![format!("cannot read from etcd: {why}")]);
         }
+    };
+    let own = living.iter().map(async |&(node, at)| {
+        let read = async || keys(&client, *at, &maps, Consistency::Serializable, revision).await;
+        (node, retry(read).await)
     });
     let mut kept = vec![Kept {
         member: None,
@@ -88,19 +80,10 @@ pub(super) async fn read(
     (kept, trouble)
 }
 
-/// Retries until [`CATCH_UP`] is over, and then returns the last error.
-async fn attempt<T, F: Future<Output = Result<T, String>>>(
-    ask: impl Fn() -> F,
-) -> Result<T, String> {
-    let end = Instant::now() + node_time::on_host(CATCH_UP);
-    loop {
-        match ask().await {
-            Err(_) if Instant::now() + node_time::on_host(PAUSE) < end => {
-                node_time::sleep(PAUSE).await;
-            }
-            done => return done,
-        }
-    }
+/// Retries, and returns the last error. No attempt starts after [`CATCH_UP`].
+async fn retry<T, E>(attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+    let result = wait::until(CATCH_UP - PAUSE, PAUSE, attempt).await;
+    result.map_err(|late| late.last)
 }
 
 /// Reads every key below `maps`, page by page at one revision (0: the newest), with the revision that wrote it last.

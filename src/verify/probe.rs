@@ -9,6 +9,7 @@ use futures::future::join_all;
 use regent_load::{Endpoint, Load, Order, Probes, Recording, Server};
 use regent_model::event::Events;
 use serde::Serialize;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::api::{ANCHOR, Api, namespace};
@@ -118,19 +119,13 @@ pub async fn probe(
         events.note("the probes are running");
         let operation = match watched {
             Watched::Time(time) => {
-                tokio::select! {
-                    () = tokio::time::sleep(*time) => {}
-                    () = interrupt.cancelled() => {}
-                }
+                interrupt.run_until_cancelled(sleep(*time)).await;
                 None
             }
             Watched::Operation(operation) => {
                 let ended = operation.run(events.clone(), interrupt).await;
                 // The command's effects may appear after it exits.
-                tokio::select! {
-                    () = tokio::time::sleep(AFTER_COMMAND) => {}
-                    () = interrupt.cancelled() => {}
-                }
+                interrupt.run_until_cancelled(sleep(AFTER_COMMAND)).await;
                 Some(ended.map_err(VerifyError::Command)?.record)
             }
         };

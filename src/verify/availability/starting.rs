@@ -1,9 +1,9 @@
 //! Waits for etcd members that have just started, for example after a join, so that they are not reported as defects.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
-use regent_model::node_time;
+use regent_model::wait::Wait;
 
 /// The kubelet first runs etcd's startup probe 10 s after either starts, and then every 10 s. Until then even a healthy
 /// member is not ready.
@@ -11,15 +11,12 @@ const PROBED: Duration = Duration::from_secs(25);
 
 /// Returns the etcd pods, after the kubelets have had time to probe them.
 pub(super) async fn members(kubernetes: &Kubernetes) -> Result<Vec<PodStatus>, KubernetesError> {
-    let began = Instant::now();
+    let wait = Wait::new(PROBED, Duration::from_secs(1));
     loop {
         let members = kubernetes.pods("kube-system", "component=etcd").await?;
-        if node_time::since(began) > PROBED
-            || !may_be_starting(&members, &kubernetes.nodes().await?)
-        {
+        if !may_be_starting(&members, &kubernetes.nodes().await?) || !wait.again().await {
             return Ok(members);
         }
-        node_time::sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -10,6 +10,7 @@ use regent_model::config::{CheckSpec, Limit, without_credentials};
 use regent_model::event::Events;
 use regent_model::name::NodeName;
 use regent_model::node_time;
+use regent_model::wait::Wait;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -351,24 +352,22 @@ impl Active {
     }
 
     async fn list_at_last(&self, limit: Duration) {
-        let deadline = self.now().after(limit);
+        let wait = Wait::new(limit, LIST_INTERVAL);
         loop {
             let (attempt, records) = self.list().await;
-            if attempt.is_good() || self.now() >= deadline {
+            if attempt.is_good() || !wait.again().await {
                 self.log().others.push(Line::List { attempt, records });
                 return;
             }
-            node_time::sleep(LIST_INTERVAL).await;
         }
     }
 
     /// Waits for the result of an attempt that started at `since` or later.
     async fn await_attempt(&self, since: Moment) {
         let spec = self.spec();
-        let deadline = since.after(MOVE_TIMEOUT + spec.interval() + spec.time_limit());
-        while self.now() < deadline && !self.has_attempt_since(since) {
-            node_time::sleep(POLL_INTERVAL).await;
-        }
+        let limit = MOVE_TIMEOUT + spec.interval() + spec.time_limit();
+        let wait = Wait::new(limit, POLL_INTERVAL);
+        while !self.has_attempt_since(since) && wait.again().await {}
     }
 
     fn has_attempt_since(&self, since: Moment) -> bool {

@@ -12,6 +12,7 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::NodeRole;
+use regent_model::wait::Wait;
 
 use super::{ANSWER_TIMEOUT, Injector, POLL_INTERVAL};
 use crate::evidence::Proof;
@@ -73,7 +74,7 @@ impl Injector<'_> {
         fault: provider::Fault,
         before: &str,
     ) -> Proof {
-        let end = Instant::now() + node_time::on_host(MEASURE_TIMEOUT);
+        let wait = Wait::new(MEASURE_TIMEOUT, POLL_INTERVAL);
         loop {
             let now = self.measure(node, fault).await.unwrap_or_default();
             let (before, now) = (before.trim(), now.trim());
@@ -88,10 +89,9 @@ impl Injector<'_> {
                     !before.is_empty() && !now.is_empty() && now != before,
                 ),
             };
-            if holds || Instant::now() > end {
+            if holds || !wait.again().await {
                 return Proof { what, holds };
             }
-            node_time::sleep(POLL_INTERVAL).await;
         }
     }
 

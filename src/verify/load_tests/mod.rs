@@ -10,6 +10,7 @@ use std::time::Duration;
 use regent_load::{
     Clock, Fate, History, Kept, Load, Order, Outcome, Probe, Probes, Recording, Server, Stored,
 };
+use regent_model::wait::Wait;
 use rustix::process::{Resource, getrlimit};
 
 use self::fake::{Fake, Mode};
@@ -58,13 +59,10 @@ async fn start_with(fake: &Fake, load: Load) -> Probes {
 async fn wait(probes: &Probes, pick: impl Fn((u64, u64)) -> u64, wanted: u64) {
     let counted = || pick(counts(probes));
     let before = counted();
-    let enough = async {
-        while counted() < before + wanted {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(60), enough).await;
-    assert!(waited.is_ok(), "good and bad: {:?}", probes.counts());
+    let wait = Wait::new(Duration::from_secs(60), Duration::from_millis(5));
+    while counted() < before + wanted {
+        assert!(wait.again().await, "good and bad: {:?}", probes.counts());
+    }
 }
 
 /// The good and the bad samples of all probes.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use regent_model::wait::Wait;
+
 use super::{path, pause};
 use crate::checks::command::{Commands, MAX_OUTPUT};
 
@@ -16,14 +18,11 @@ const LEAVES_A_CHILD: &str = "sleep 60 & echo $! >new; mv new pid;";
 async fn assert_child_ends(directory: &std::path::Path) {
     let pid = std::fs::read_to_string(directory.join("pid")).unwrap();
     std::fs::remove_file(directory.join("pid")).unwrap();
-    for _ in 0..500 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
-        if stat.ok().is_none_or(|stat| stat.contains(") Z ")) {
-            return;
-        }
-        pause(10).await;
+    let stat = format!("/proc/{}/stat", pid.trim());
+    let wait = Wait::new(Duration::from_secs(5), Duration::from_millis(10));
+    while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+        assert!(wait.again().await, "process {pid} is still running");
     }
-    panic!("process {pid} is still running");
 }
 
 #[tokio::test]
