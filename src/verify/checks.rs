@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::{CheckOrigin, CheckSpec, without_credentials};
+use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::derive::twin_name;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
@@ -87,7 +88,7 @@ impl Checks {
             let ca = spec.ca.as_ref().map(|ca| directory.join(ca));
             let https = spec.http.as_ref().filter(|url| url.is_https());
             let tls = https.map(|_| http::tls(ca.as_deref())).transpose();
-            let tls = tls.map_err(|why| unusable("ca", why))?;
+            let tls = tls.map_err(|error| unusable("ca", chain(&error)))?;
             items.push(Check { spec, tls });
         }
         Ok(Self {

@@ -3,7 +3,7 @@
 use std::str::FromStr as _;
 use std::sync::Arc;
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1;
@@ -26,13 +26,25 @@ use super::route::Stream;
 /// The largest response body, in bytes.
 const MAX_BODY: usize = 1 << 20;
 
+/// Why a check has no TLS settings.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsError {
+    #[error(transparent)]
+    Versions(#[from] rustls::Error),
+    #[error("{0} is not a file")]
+    NoFile(Utf8PathBuf),
+    #[error("cannot read {0}")]
+    Read(Utf8PathBuf, #[source] std::io::Error),
+    #[error("{0} has no certificate in PEM format")]
+    NoCertificate(Utf8PathBuf),
+}
+
 /// Returns the TLS settings of a check. The server's certificate is verified only if there is a `ca`.
-pub(super) fn tls(ca: Option<&Utf8Path>) -> Result<Arc<ClientConfig>, String> {
+pub(super) fn tls(ca: Option<&Utf8Path>) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let any = AnyCertificate(provider.signature_verification_algorithms);
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let builder = match ca {
         Some(path) => builder.with_root_certificates(roots(path)?),
         None => builder
@@ -44,15 +56,15 @@ pub(super) fn tls(ca: Option<&Utf8Path>) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-fn roots(path: &Utf8Path) -> Result<RootCertStore, String> {
+fn roots(path: &Utf8Path) -> Result<RootCertStore, TlsError> {
     if !path.is_file() {
-        return Err(format!("{path} is not a file"));
+        return Err(TlsError::NoFile(path.into()));
     }
-    let pem = std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    let pem = std::fs::read(path).map_err(|error| TlsError::Read(path.into(), error))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
     match roots.is_empty() {
-        true => Err(format!("{path} has no certificate in PEM format")),
+        true => Err(TlsError::NoCertificate(path.into())),
         false => Ok(roots),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ipnet::Ipv4Net;
+use regent_infra::lab::LabError;
 use regent_model::config::{CheckSpec, Limit, without_credentials};
 use regent_model::event::Events;
 use regent_model::name::NodeName;
@@ -35,6 +36,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time that a check gets to move to another node before the fault, in addition to one attempt.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why the checks could not be started.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error(transparent)]
+    Kubeconfig(#[from] LabError),
+    #[error("{0}")]
+    UnknownOrigin(String),
+    #[error("cannot prepare the commands of the checks")]
+    Commands(#[source] std::io::Error),
+}
 
 /// The checks of a run in progress. Dropping it stops them, and kills their commands.
 pub(crate) struct Running {
@@ -71,10 +83,13 @@ struct Ending {
 
 impl Running {
     /// Starts every check. Call it on the lab's runtime.
-    pub(crate) fn start(checks: &Checks, surroundings: Surroundings<'_>) -> Result<Self, String> {
+    pub(crate) fn start(
+        checks: &Checks,
+        surroundings: Surroundings<'_>,
+    ) -> Result<Self, StartError> {
         let (plan, clock) = (surroundings.plan, surroundings.recorder.clock);
         if let Some(unknown) = checks.unknown_origin(plan) {
-            return Err(unknown);
+            return Err(StartError::UnknownOrigin(unknown));
         }
         let mut environment = checks.environment.clone();
         let kubeconfig = surroundings.kubeconfig.into_string();
@@ -84,7 +99,7 @@ impl Running {
         let commands = has_command
             .then(|| Commands::start(&checks.directory, environment, kubectl))
             .transpose()
-            .map_err(|error| format!("cannot prepare the commands of the checks: {error}"))?;
+            .map_err(StartError::Commands)?;
         let resolver = Resolver {
             server: surroundings.dns,
             domain: plan.network.domain().to_owned(),

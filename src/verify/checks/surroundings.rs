@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use camino::Utf8PathBuf;
 use regent_infra::node::Node;
 use regent_infra::site::Site;
-use regent_model::event::chain;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 
+use super::runner::StartError;
 use crate::in_cluster_probes::service_address;
 use crate::observe::Recorder;
 use crate::scenario::{Fault, Scenario, Target};
@@ -31,7 +31,7 @@ impl<'a> Surroundings<'a> {
         site: &'a Site,
         scenario: &Scenario,
         recorder: &Recorder,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StartError> {
         let is_likely_hit = |node: &NodePlan| match &scenario.fault {
             Fault::Node { target, .. } => match target {
                 Target::Node(name) => node.name == *name,
@@ -44,14 +44,14 @@ impl<'a> Surroundings<'a> {
         planned.sort_by_key(|node| is_likely_hit(node));
         let sessions = planned.iter().filter_map(|node| site.node(&node.name));
         let dns = service_address(site.plan.network.service_subnet, 10);
-        let kubeconfig = site.lab.kubeconfig_for_commands();
+        let kubeconfig = site.lab.kubeconfig_for_commands()?;
         let image = site.lab.record().image;
         Ok(Self {
             plan: &site.plan,
             nodes: sessions.cloned().collect(),
             dns: (dns, 53).into(),
             has_own_network: site.lab.is_private() || site.lab.is_remote(),
-            kubeconfig: kubeconfig.map_err(|error| chain(&error))?,
+            kubeconfig,
             kubectl: image.and_then(|image| image.local_program("kubectl")),
             recorder: recorder.clone(),
         })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use regent_model::event::chain;
 use regent_model::node_time;
 
 use super::{RECOVERY_TIMEOUT, Run};
@@ -23,8 +24,8 @@ impl Run<'_> {
         let surroundings = Surroundings::of(self.site, self.scenario, &self.recorder);
         let running = match surroundings.and_then(|it| Running::start(&self.checks, it)) {
             Ok(running) => running,
-            Err(why) => {
-                self.record.void(why);
+            Err(error) => {
+                self.record.void(chain(&error));
                 return false;
             }
         };
