@@ -113,32 +113,33 @@ impl Budget {
 
 /// Returns the limits of `budgets` in milliseconds.
 pub(super) fn limits(budgets: &Budgets) -> BTreeMap<Budget, u64> {
-    let ms = |limit: Limit| u64::try_from(limit.0.as_millis()).unwrap_or(u64::MAX);
-    let mut limits = BTreeMap::from([
-        (
-            Budget::NewConnectionOutage,
-            ms(budgets.new_connection_outage),
-        ),
+    let limits = [
+        (Budget::NewConnectionOutage, budgets.new_connection_outage),
         (
             Budget::ReusedConnectionOutage,
-            ms(budgets.reused_connection_outage),
+            budgets.reused_connection_outage,
         ),
-        (Budget::ReadOutage, ms(budgets.read_outage)),
-        (Budget::WriteOutage, ms(budgets.write_outage)),
-        (Budget::WatchGap, ms(budgets.watch_gap)),
-        (Budget::HangingRequests, ms(budgets.hanging_requests)),
-        (Budget::ClusterDnsSilence, ms(budgets.cluster_dns_silence)),
+        (Budget::ReadOutage, budgets.read_outage),
+        (Budget::WriteOutage, budgets.write_outage),
+        (Budget::WatchGap, budgets.watch_gap),
+        (Budget::HangingRequests, budgets.hanging_requests),
+        (Budget::ClusterDnsSilence, budgets.cluster_dns_silence),
         (
             Budget::KubernetesServiceSilence,
-            ms(budgets.kubernetes_service_silence),
+            budgets.kubernetes_service_silence,
         ),
-        (Budget::PodServiceSilence, ms(budgets.pod_service_silence)),
-        (Budget::PodsElsewhere, ms(budgets.pods_elsewhere)),
-        (Budget::NodeReady, ms(budgets.node_ready)),
-        (Budget::NodeServing, ms(budgets.node_serving)),
-    ]);
-    limits.extend(limits_of_client_go(budgets));
-    limits
+        (Budget::PodServiceSilence, budgets.pod_service_silence),
+        (Budget::PodsElsewhere, budgets.pods_elsewhere),
+        (Budget::NodeReady, budgets.node_ready),
+        (Budget::NodeServing, budgets.node_serving),
+    ];
+    let limits = limits.into_iter().map(|(of, Limit(limit))| (of, ms(limit)));
+    limits.chain(limits_of_client_go(budgets)).collect()
+}
+
+/// A limit in whole milliseconds, as the evidence stores it.
+pub(super) fn ms(limit: Duration) -> u64 {
+    u64::try_from(limit.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns the limits that the file sets for the client-go probe, in milliseconds. They apply to commands too.
@@ -175,7 +176,6 @@ const UNNOTICED: Duration = Duration::from_secs(2);
 /// may hang as long as in a fault: on a busy host one took 7.01 s, about etcd's request timeout. The cause is unknown;
 /// it may have been a write sent to a leader that was transferring leadership.
 pub(super) fn limits_of_operation(budgets: &Budgets, budget: Duration) -> BTreeMap<Budget, u64> {
-    let ms = |limit: Duration| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
     let outages = [
         Budget::NewConnectionOutage,
         Budget::ReusedConnectionOutage,

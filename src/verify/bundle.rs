@@ -13,7 +13,7 @@ use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, NodeRole};
 
 use super::etcd::Etcd;
-use super::evidence::{EvidenceError, pretty, write_file};
+use super::evidence::{EvidenceError, make_directory, pretty, write_file};
 
 /// The timeout of one command. Nodes are queried in parallel, and a dead node costs this once.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -106,13 +106,6 @@ async fn fetch(node: &Node, script: &str) -> Option<String> {
         .await
         .ok()?;
     Some(redact(&text))
-}
-
-fn make_directory(path: &Utf8Path) -> Result<(), EvidenceError> {
-    std::fs::create_dir_all(path).map_err(|source| EvidenceError::Write {
-        path: path.to_owned(),
-        source,
-    })
 }
 
 /// Redacts likely secrets: bootstrap tokens (`abcdef.0123456789abcdef`), certificate keys (64 hexadecimal digits

@@ -192,6 +192,11 @@ impl Evidence {
     }
 }
 
+pub(super) fn make_directory(path: &Utf8Path) -> Result<(), EvidenceError> {
+    let path = path.to_owned();
+    std::fs::create_dir_all(&path).map_err(|source| EvidenceError::Write { path, source })
+}
+
 /// Writes an evidence file atomically.
 pub(super) fn write_file(
     directory: &Utf8Path,

@@ -128,15 +128,12 @@ fn run() -> RunRecord {
         during: Vec::new(),
         load: Load::default(),
         phases: Phases {
-            load: Moment(0),
-            baseline: None,
-            command: None,
             fault: Some(FAULT),
             applied: Some(Moment(FAULT.0 + 40 * MS)),
             heal: Some(HEAL),
             ready: Some(READY),
             serving: Some(SERVING),
-            end: END,
+            ..Phases::between(Moment(0), END)
         },
         sick: Vec::new(),
         proofs: vec![

@@ -11,7 +11,7 @@ use futures::future::join_all;
 pub(super) use self::proof::BOOT_ID;
 use regent_infra::fault::{self, Component, Effect, FaultError, Impairment};
 use regent_infra::node::{Node, NodeError};
-use regent_infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
+use regent_infra::provider::{self, DomainState, ProviderError, Strength};
 use regent_infra::site::Site;
 use regent_load::Endpoint;
 use regent_model::name::NodeName;
@@ -252,11 +252,7 @@ impl Injector<'_> {
         let noticed = async {
             loop {
                 match changes.recv().await {
-                    Ok(DomainChange {
-                        node: changed,
-                        state,
-                        ..
-                    }) if changed == *node && state != DomainState::Running => {
+                    Ok(change) if change.node == *node && change.state != DomainState::Running => {
                         return true;
                     }
                     Ok(_) | Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {}

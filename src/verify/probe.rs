@@ -174,15 +174,9 @@ impl Probed {
         budget: Option<Duration>,
     ) -> Self {
         let phases = Phases {
-            load: recording.began,
-            baseline: None,
-            command: None,
             fault: Some(recording.began),
             applied: Some(recording.began),
-            heal: None,
-            ready: None,
-            serving: None,
-            end: recording.ended,
+            ..Phases::between(recording.began, recording.ended)
         };
         let samples = recording.samples;
         let history = History {

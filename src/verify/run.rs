@@ -35,7 +35,7 @@ use super::error::VerifyError;
 use super::etcd::Etcd;
 use super::evidence::{
     Evidence, EvidenceError, FaultRecord, OptionalFiles, Phases, RUN_SCHEMA, RunRecord, Subject,
-    Tester,
+    Tester, make_directory,
 };
 use super::history::{Kept, Stored};
 use super::host::{self, Monitor};
@@ -95,7 +95,7 @@ pub async fn run_with_checks(
     checks: Checks,
     out: &Utf8Path,
 ) -> Result<Verdict, VerifyError> {
-    make(out)?;
+    make_directory(out)?;
     let mut run = Run::prepare(site, scenario, out).await?;
     run.during = during;
     run.checks = checks;
@@ -132,19 +132,12 @@ pub async fn during_with_checks(
         settle: AFTER_COMMAND,
         ..operation.scenario()
     };
-    make(out)?;
+    make_directory(out)?;
     let mut run = Run::prepare(site, &scenario, out).await?;
     run.operation = Some(operation);
     run.checks = checks;
     run.record.budgets_ms = limits_of_operation(&site.plan.budgets, budget);
     run.complete(out).await
-}
-
-fn make(out: &Utf8Path) -> Result<(), EvidenceError> {
-    std::fs::create_dir_all(out).map_err(|source| EvidenceError::Write {
-        path: out.to_owned(),
-        source,
-    })
 }
 
 /// Why a run could not be prepared.
@@ -393,17 +386,7 @@ fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) 
         operation: None,
         during: Vec::new(),
         load: Load::default(),
-        phases: Phases {
-            load: clock.now(),
-            baseline: None,
-            command: None,
-            fault: None,
-            applied: None,
-            heal: None,
-            ready: None,
-            serving: None,
-            end: clock.now(),
-        },
+        phases: Phases::between(clock.now(), clock.now()),
         sick: Vec::new(),
         proofs: Vec::new(),
         violations: Vec::new(),

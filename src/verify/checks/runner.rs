@@ -22,6 +22,7 @@ use super::route::Resolver;
 use super::surroundings::Surroundings;
 use super::vantage::Vantages;
 use super::{Check, Checks, origins};
+use crate::budget::ms;
 use crate::clock::Moment;
 
 /// How long a check must succeed before the load starts. It exceeds the default timeout of a request, so that one that
@@ -393,7 +394,6 @@ impl Active {
 }
 
 fn definition(spec: &CheckSpec) -> Definition {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let program = spec.exec.first().or(spec.ledger.write.first());
     let target = match (&spec.http, &spec.tcp) {
         (Some(url), _) => url.to_string(),
@@ -404,9 +404,9 @@ fn definition(spec: &CheckSpec) -> Definition {
         name: spec.name.clone(),
         kind: spec.kind().to_owned(),
         target,
-        every_ms: millis(spec.interval()),
-        timeout_ms: millis(spec.time_limit()),
-        budget_ms: spec.budget.map(|budget| millis(budget.0)),
+        every_ms: ms(spec.interval()),
+        timeout_ms: ms(spec.time_limit()),
+        budget_ms: spec.budget.map(|budget| ms(budget.0)),
         failures: spec.failures,
     }
 }

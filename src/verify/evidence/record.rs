@@ -227,6 +227,21 @@ pub struct Phases {
 }
 
 impl Phases {
+    /// The phases of a load during which nothing else has happened.
+    pub(crate) const fn between(load: Moment, end: Moment) -> Self {
+        Self {
+            load,
+            baseline: None,
+            command: None,
+            fault: None,
+            applied: None,
+            heal: None,
+            ready: None,
+            serving: None,
+            end,
+        }
+    }
+
     /// Returns time zero of reports: the fault, or the start of the load if there is none.
     pub(crate) fn origin(&self) -> Moment {
         self.fault.unwrap_or(self.load)

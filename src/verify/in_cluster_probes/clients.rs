@@ -164,26 +164,23 @@ impl<'a> Clients<'a> {
         clock: &Clock,
     ) -> (Vec<Question>, Vec<ClientsError>) {
         let others = self.nodes().filter(|node| !hit.contains(*node));
-        let read = join_all(others.map(|node| async move {
-            let ahead = self.ahead(node).await?;
-            let log = self.log(node, ALL).await?;
-            Ok((node, questions(&log, node, clock, ahead)))
+        let logs = join_all(others.map(async |node| {
+            let unread = |source| ClientsError::Unread {
+                node: node.clone(),
+                source,
+            };
+            let ahead = self.ahead(node).await.map_err(unread)?;
+            let log = self.log(node, ALL).await.map_err(unread)?;
+            Ok(questions(&log, node, clock, ahead))
         }));
-        let (mut asked, mut unread) = (Vec::new(), Vec::new());
-        for (node, read) in self
-            .nodes()
-            .filter(|node| !hit.contains(*node))
-            .zip(read.await)
-        {
-            match read {
-                Ok((_, questions)) => asked.extend(questions),
-                Err(source) => unread.push(ClientsError::Unread {
-                    node: node.clone(),
-                    source,
-                }),
+        let (mut requests, mut unread) = (Vec::new(), Vec::new());
+        for log in logs.await {
+            match log {
+                Ok(logged) => requests.extend(logged),
+                Err(error) => unread.push(error),
             }
         }
-        (asked, unread)
+        (requests, unread)
     }
 
     async fn log(&self, node: &NodeName, shown: &str) -> Result<String, NodeError> {

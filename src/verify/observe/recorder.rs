@@ -76,17 +76,14 @@ impl Recorder {
 
     /// Returns every observation in time order.
     pub(crate) fn all(&self) -> Vec<Observation> {
-        let mut all = self
-            .seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let mut all = self.read(<[_]>::to_vec);
         all.sort_by_key(|observation| observation.at);
         all
     }
 }
 
 /// The last observed value of each key, so that only changes are recorded.
+#[derive(Default)]
 pub(super) struct Known<V>(BTreeMap<String, V>);
 
 impl<V: PartialEq + Clone> Known<V> {
@@ -105,10 +102,7 @@ impl<V: PartialEq + Clone> Known<V> {
 
     /// Forgets and returns the keys that are not in `present`.
     pub(super) fn gone(&mut self, present: &[&str]) -> Vec<(String, V)> {
-        let gone = |key: &String| !present.contains(&key.as_str());
-        let keys: Vec<String> = self.0.keys().filter(|key| gone(key)).cloned().collect();
-        keys.into_iter()
-            .filter_map(|key| self.0.remove_entry(&key))
-            .collect()
+        let is_gone = |key: &String, _: &mut V| !present.contains(&key.as_str());
+        self.0.extract_if(.., is_gone).collect()
     }
 }

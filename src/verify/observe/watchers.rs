@@ -1,14 +1,12 @@
 //! The observer tasks.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node as ApiNode;
 use regent_clients::kubernetes::Leaving;
 use regent_infra::node::Node;
 use regent_infra::provider::{DomainChange, DomainState};
-use regent_model::name::NodeName;
 use regent_model::node_time;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::task::JoinSet;
@@ -54,22 +52,12 @@ impl Observers {
             tasks.spawn(journal.run());
         }
         let api = watched.api;
-        let voters = Voters {
-            etcd: watched.etcd.keeping(),
-            asked: None,
-            known: Known::new(),
-        };
-        tasks.spawn(watch(voters, recorder.clone()));
+        tasks.spawn(voters(watched.etcd.keeping(), recorder.clone()));
         tasks.spawn(etcd(watched.etcd.keeping(), recorder.clone()));
-        tasks.spawn(watch(Nodes(api.keeping(), Seen::new()), recorder.clone()));
-        tasks.spawn(watch(Leases(api.keeping(), Known::new()), recorder.clone()));
+        tasks.spawn(nodes(api.keeping(), recorder.clone()));
+        tasks.spawn(leases(api.keeping(), recorder.clone()));
         if let Some(namespace) = watched.pods {
-            let pods = Pods {
-                api: api.keeping(),
-                namespace,
-                known: Known::new(),
-            };
-            tasks.spawn(watch(pods, recorder.clone()));
+            tasks.spawn(pods(api.keeping(), namespace, recorder.clone()));
         }
         Self { _tasks: tasks }
     }
@@ -99,21 +87,16 @@ async fn etcd(etcd: Etcd, recorder: Recorder) {
     members::watch(etcd.view().await, POLL_INTERVAL, ask, recorder).await;
 }
 
-/// A source that can be polled.
-trait Poll: Send {
-    /// Returns the changes since the last poll; None if this poll failed.
-    fn poll(&mut self) -> impl Future<Output = Option<Vec<Occurrence>>> + Send;
-}
-
 /// Polls twice a second. A change happened at some time since the last successful poll.
-async fn watch(mut subject: impl Poll, recorder: Recorder) {
+/// `poll` returns the changes since its last call, or None if it failed.
+async fn watch(mut poll: impl AsyncFnMut() -> Option<Vec<Occurrence>>, recorder: Recorder) {
     let mut ticks = tokio::time::interval(node_time::on_host(POLL_INTERVAL));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = recorder.clock.now();
     loop {
         ticks.tick().await;
         let asked = recorder.clock.now();
-        if let Some(news) = subject.poll().await {
+        if let Some(news) = poll().await {
             let at = recorder.clock.now();
             for what in news {
                 recorder.note(at, at.since(last), what);
@@ -123,43 +106,33 @@ async fn watch(mut subject: impl Poll, recorder: Recorder) {
     }
 }
 
-struct Voters {
-    etcd: Etcd,
-    asked: Option<NodeName>,
-    known: Known<Vec<String>>,
-}
-
-impl Poll for Voters {
-    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
-        let nodes = self.etcd.voters(&mut self.asked).await?;
-        let news = self.known.news("", &nodes);
+async fn voters(etcd: Etcd, recorder: Recorder) {
+    let (mut member, mut known) = (None, Known::new());
+    let poll = async move || {
+        let nodes = etcd.voters(&mut member).await?;
+        let news = known.news("", &nodes);
         Some(Vec::from_iter(news.then_some(Occurrence::Voters { nodes })))
-    }
+    };
+    watch(poll, recorder).await;
 }
 
-struct Nodes(Api, Seen);
-
-impl Poll for Nodes {
-    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
-        let nodes = self.0.nodes().await.ok()?;
-        Some(nodes.iter().flat_map(|node| self.1.news(node)).collect())
-    }
+async fn nodes(api: Api, recorder: Recorder) {
+    let mut known = KnownNodes::default();
+    let poll = async move || {
+        let nodes = api.nodes().await.ok()?;
+        Some(nodes.iter().flat_map(|node| known.news(node)).collect())
+    };
+    watch(poll, recorder).await;
 }
 
 /// The last observed state of the Nodes: their Ready condition, and whether regent is working on them.
-struct Seen {
+#[derive(Default)]
+struct KnownNodes {
     ready: Known<String>,
     worked_on: BTreeSet<String>,
 }
 
-impl Seen {
-    fn new() -> Self {
-        Self {
-            ready: Known::new(),
-            worked_on: BTreeSet::new(),
-        }
-    }
-
+impl KnownNodes {
     /// Returns a Node's changes. The start of work is ordered before NotReady, and its end after Ready.
     fn news(&mut self, node: &ApiNode) -> Vec<Occurrence> {
         let name = node.metadata.name.clone().unwrap_or_default();
@@ -190,53 +163,49 @@ pub(crate) fn ready(node: &ApiNode) -> &str {
     ready.map_or("Unknown", |condition| &condition.status)
 }
 
-struct Leases(Api, Known<String>);
-
-impl Poll for Leases {
-    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
-        let mut held = self.0.leases().await.ok()?;
+async fn leases(api: Api, recorder: Recorder) {
+    let mut known = Known::new();
+    let poll = async move || {
+        let mut held = api.leases().await.ok()?;
         let mut news = Vec::new();
         for lease in LEASES {
             let Some(holder) = held.remove(lease) else {
                 continue;
             };
-            if self.1.news(lease, &holder) {
+            if known.news(lease, &holder) {
                 let lease = lease.to_owned();
                 news.push(Occurrence::Lease { lease, holder });
             }
         }
         Some(news)
-    }
+    };
+    watch(poll, recorder).await;
 }
 
-struct Pods {
-    api: Api,
-    namespace: String,
-    known: Known<(String, PodState)>,
-}
-
-impl Poll for Pods {
-    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
-        let pods = self.api.workload(&self.namespace).await.ok()?;
+async fn pods(api: Api, namespace: String, recorder: Recorder) {
+    let mut known = Known::new();
+    let poll = async move || {
+        let pods = api.workload(&namespace).await.ok()?;
         let mut news = Vec::new();
         let mut present = Vec::new();
         for pod in &pods {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             let (node, state) = (workload::node(pod).to_owned(), workload::state(pod));
             present.push(name);
-            if self.known.news(name, &(node.clone(), state)) {
+            if known.news(name, &(node.clone(), state)) {
                 let pod = name.to_owned();
                 news.push(Occurrence::Pod { pod, node, state });
             }
         }
-        let gone = self.known.gone(&present).into_iter();
+        let gone = known.gone(&present).into_iter();
         news.extend(gone.map(|(pod, (node, _))| Occurrence::Pod {
             pod,
             node,
             state: PodState::Gone,
         }));
         Some(news)
-    }
+    };
+    watch(poll, recorder).await;
 }
 
 #[cfg(test)]
@@ -247,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_node_is_worked_on_from_before_it_is_lost_until_it_is_back() {
-        let mut seen = Seen::new();
+        let mut seen = KnownNodes::default();
         let mut told = |mark: Option<&str>, ready: &str| -> Vec<String> {
             let node = json!({
                 "metadata": { "name": "m1", "annotations": mark.map(|mark| json!({ "regent/leaving": mark })) },

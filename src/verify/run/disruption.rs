@@ -10,6 +10,7 @@ use regent_model::name::NodeName;
 use regent_model::node_time;
 
 use super::Run;
+use super::during::not_run;
 use crate::evidence::Proof;
 use crate::inject::{InjectError, Injector, each};
 use crate::left;
@@ -152,10 +153,7 @@ impl Run<'_> {
                 self.record.trouble.extend(ended.trouble);
                 self.record.operation = Some(ended.record);
             }
-            Err(error) => {
-                let why = format!("cannot run the command: {error}");
-                return self.record.trouble.push(why);
-            }
+            Err(error) => return self.record.trouble.push(not_run(&error)),
         }
         self.done(self.what(), began);
         self.reopen_cluster().await;

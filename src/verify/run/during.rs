@@ -120,7 +120,7 @@ impl Run<'_> {
     }
 }
 
-fn not_run(error: &io::Error) -> String {
+pub(super) fn not_run(error: &io::Error) -> String {
     format!("cannot run the command: {error}")
 }
 

@@ -71,15 +71,12 @@ fn what_a_probe_saw() {
         sample(50_000, 10, Outcome::Good),
     ];
     let phases = Phases {
-        load: ms(0),
-        baseline: None,
-        command: None,
         fault: Some(FAULT),
         applied: Some(FAULT),
         heal: Some(HEAL),
         ready: Some(HEAL),
         serving: Some(HEAL),
-        end: ms(60_000),
+        ..Phases::between(ms(0), ms(60_000))
     };
     let found = View::new(Probe::Read, &samples, phases, false).report();
     // Over the four samples from the fault on.

@@ -12,15 +12,12 @@ const LOAD: Load = Load {
 
 /// Five seconds, with a hundred scheduled samples.
 const PHASES: Phases = Phases {
-    load: Moment(0),
-    baseline: None,
-    command: None,
     fault: Some(Moment(2_000_000)),
     applied: Some(Moment(2_000_000)),
     heal: Some(Moment(3_000_000)),
     ready: Some(Moment(3_000_000)),
     serving: Some(Moment(3_000_000)),
-    end: Moment(5_000_000),
+    ..Phases::between(Moment(0), Moment(5_000_000))
 };
 
 /// A sample that was scheduled and started at these microseconds.
