@@ -86,20 +86,12 @@ fn is_unlucky(verdict: &Verdict) -> bool {
 /// Computes the statistics of several runs.
 pub fn series(verdicts: &[Verdict]) -> Series {
     let count = |ruling| verdicts.iter().filter(|v| v.verdict == ruling).count();
-    let mut found: Vec<(String, Vec<f64>, usize)> = Vec::new();
+    let mut found: Vec<(String, Vec<Option<f64>>)> = Vec::new();
     let shows = |verdict: &&Verdict| verdict.verdict != Ruling::Void;
     for (what, measured) in verdicts.iter().filter(shows).flat_map(figures) {
-        let place = found.iter().position(|(known, ..)| *known == what);
-        let place = place.unwrap_or_else(|| {
-            found.push((what, Vec::new(), 0));
-            found.len() - 1
-        });
-        let Some((_, values, never)) = found.get_mut(place) else {
-            continue; // The entry was found or added just above.
-        };
-        match measured {
-            Some(ms) => values.push(ms),
-            None => *never += 1,
+        match found.iter_mut().find(|(known, _)| *known == what) {
+            Some((_, runs)) => runs.push(measured),
+            None => found.push((what, vec![measured])),
         }
     }
     let probes = verdicts
@@ -113,19 +105,17 @@ pub fn series(verdicts: &[Verdict]) -> Series {
         runs: verdicts.len(),
         passed: count(Ruling::Pass),
         void: count(Ruling::Void),
-        figures: found
-            .into_iter()
-            .map(|(what, values, never)| figure(what, values, never))
-            .collect(),
+        figures: found.into_iter().map(figure).collect(),
     }
 }
 
-fn figure(what: String, mut values: Vec<f64>, never: usize) -> Figure {
+fn figure((what, runs): (String, Vec<Option<f64>>)) -> Figure {
+    let mut values: Vec<f64> = runs.iter().flatten().copied().collect();
     values.sort_by(f64::total_cmp);
     Figure {
         what,
-        runs: values.len() + never,
-        never,
+        runs: runs.len(),
+        never: runs.len() - values.len(),
         min_ms: values.first().copied(),
         p50: percentile(&values, 50),
         p95: percentile(&values, 95),

@@ -122,15 +122,7 @@ pub fn brief(verdict: &Verdict) -> String {
             [&report.samples, &report.failed, &outage, &resolution],
         );
     }
-    text.push_str(&client_go::table(verdict));
-    text.push('\n');
-    text.extend(
-        verdict
-            .workloads
-            .iter()
-            .map(|it| it.section(false, "the report")),
-    );
-    text.push_str(&checks::text::table(verdict));
+    text.push_str(&applications(verdict, false));
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
     }
@@ -181,19 +173,20 @@ pub fn summary(verdict: &Verdict) -> String {
             report.node,
         );
     }
-    text.push_str(&client_go::table(verdict));
-    text.push('\n');
-    text.extend(
-        verdict
-            .workloads
-            .iter()
-            .map(|it| it.section(true, "the report")),
-    );
-    text.push_str(&checks::text::table(verdict));
+    text.push_str(&applications(verdict, true));
     for line in facts(verdict) {
         let _ = writeln!(text, "  {line}");
     }
     text
+}
+
+/// The sections on controllers, and on the user's workloads and checks.
+fn applications(verdict: &Verdict, verbose: bool) -> String {
+    let mut text = client_go::table(verdict) + "\n";
+    if let Some(workloads) = &verdict.workloads {
+        text.push_str(&workloads.section(verbose, "the report"));
+    }
+    text + &checks::text::table(verdict)
 }
 
 /// Formats the share of bad requests, with its node if that differs from the node of the other columns.
@@ -263,12 +256,9 @@ pub fn went_through(probed: &Probed) -> String {
         _ => probed.outages_ms.get(&probe).copied().flatten(),
     });
     text.push('\n');
-    text.extend(
-        probed
-            .workloads
-            .iter()
-            .map(|it| it.section(false, "the JSON output")),
-    );
+    if let Some(workloads) = &probed.workloads {
+        text.push_str(&workloads.section(false, "the JSON output"));
+    }
     for line in data_facts(&probed.ledger, &probed.watch, &probed.registers) {
         let _ = writeln!(text, "  {line}");
     }
@@ -326,16 +316,11 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     let operation = verdict.operation.as_ref();
     let ended = operation.and_then(|operation| operation.status);
     let took = verdict.phases.fault.zip(verdict.phases.applied);
-    let mut lines: Vec<_> = ended
-        .zip(took)
-        .map(|(status, (from, to))| {
-            format!(
-                "command: exited with status {status} after {}",
-                seconds(to.millis_from(from))
-            )
-        })
-        .into_iter()
-        .collect();
+    let mut lines = Vec::new();
+    if let Some((status, (from, to))) = ended.zip(took) {
+        let took = seconds(to.millis_from(from));
+        lines.push(format!("command: exited with status {status} after {took}"));
+    }
     lines.extend(concurrent_command(&verdict.during));
     lines.extend(data_facts(
         &verdict.ledger,

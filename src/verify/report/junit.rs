@@ -73,18 +73,12 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
     }];
     for check in &verdict.budgets {
         let measured = check.measured_ms.unwrap_or(0.0);
-        let broken = (!check.held).then(|| match check.measured_ms {
-            Some(ms) => format!(
-                "{} s, the budget is {} s",
-                seconds(ms),
-                seconds(check.limit_ms as f64)
-            ),
-            None => format!(
-                "{}, the budget is {} s",
-                check.budget.endless(),
-                seconds(check.limit_ms as f64)
-            ),
-        });
+        let took = match check.measured_ms {
+            Some(ms) => format!("{} s", seconds(ms)),
+            None => check.budget.endless().to_owned(),
+        };
+        let limit = seconds(check.limit_ms as f64);
+        let broken = (!check.held).then(|| format!("{took}, the budget is {limit} s"));
         cases.push(case(check.budget.junit_name().to_owned(), measured, broken));
     }
     for check in verdict.workloads.iter().flat_map(|it| &it.budgets) {
@@ -96,24 +90,16 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
         let outage = check.outage_ms.unwrap_or(0.0);
         cases.push(case(format!("check {}", check.name), outage, broken));
     }
-    let ledger = (!verdict.ledger.sound()).then(|| "see verdict.json, ledger".to_owned());
-    cases.push(case(
-        "no acknowledged write is lost".to_owned(),
-        0.0,
-        ledger,
-    ));
-    let watch = (!verdict.watch.sound()).then(|| "see verdict.json, watch".to_owned());
-    cases.push(case(
-        "the watch delivers each write once and in order".to_owned(),
-        0.0,
-        watch,
-    ));
-    let registers = (!verdict.registers.sound()).then(|| "see verdict.json, registers".to_owned());
-    cases.push(case(
-        "calls to the same object are linearizable".to_owned(),
-        0.0,
-        registers,
-    ));
+    let mut guarantee = |name: &str, key: &str, is_sound: bool| {
+        let broken = (!is_sound).then(|| format!("see verdict.json, {key}"));
+        cases.push(case(name.to_owned(), 0.0, broken));
+    };
+    let durable = "no acknowledged write is lost";
+    guarantee(durable, "ledger", verdict.ledger.sound());
+    let ordered = "the watch delivers each write once and in order";
+    guarantee(ordered, "watch", verdict.watch.sound());
+    let linearizable = "calls to the same object are linearizable";
+    guarantee(linearizable, "registers", verdict.registers.sound());
     let suite = Suite {
         timestamp: Some(verdict.started.to_string()),
         time: Some(seconds(length)),

@@ -51,18 +51,9 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     lanes.extend(super::workloads::lanes(evidence));
     let all = evidence.all_samples();
     lanes.extend(Probe::ALL.map(|probe| samples(evidence, &all, probe)));
-    let states = [
-        by_key(evidence, server),
-        by_key(evidence, holder),
-        by_key(evidence, leader),
-        changing(by_key(evidence, voters)),
-        by_key(evidence, lease),
-        by_key(evidence, node),
-        by_key(evidence, domain),
-    ];
     lanes.extend(Dependency::ALL.into_iter().map(|of| inside(evidence, of)));
     lanes.extend(super::client_go::lanes(evidence));
-    lanes.extend(states.into_iter().flatten());
+    lanes.extend(observed(evidence));
     lanes.extend(pods(evidence));
     lanes.extend(super::host::lane(&evidence.optional.host));
     lanes
@@ -103,25 +94,41 @@ fn inside(evidence: &Evidence, of: Dependency) -> Lane {
     }
 }
 
-/// A state change: the lane's label and the new state.
-struct StateChange {
-    lane: String,
-    colour: Colour,
-    label: String,
+/// What a lane of observed states is about, in the order of the timeline.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Topic<'a> {
+    Server(&'a str),
+    VirtualIp,
+    Leader,
+    Voters,
+    Lease(&'a str),
+    Node(&'a str),
+    Domain(&'a str),
 }
 
-/// Builds a lane for every object whose changes `read` extracts. A state lasts until the next change.
-fn by_key(
-    evidence: &Evidence,
-    read: impl Fn(&Evidence, &Occurrence) -> Option<StateChange>,
-) -> Vec<Lane> {
+impl Topic<'_> {
+    fn label(&self) -> String {
+        match self {
+            Self::Server(server) => format!("LB server {server}"),
+            Self::VirtualIp => "virtual IP".to_owned(),
+            Self::Leader => "etcd leader".to_owned(),
+            Self::Voters => "etcd members".to_owned(),
+            Self::Lease(lease) => format!("lease {lease}"),
+            Self::Node(node) => format!("node {node}"),
+            Self::Domain(node) => format!("domain {node}"),
+        }
+    }
+}
+
+/// Builds a lane for every observed object. A state lasts until the next change.
+fn observed(evidence: &Evidence) -> Vec<Lane> {
     let end = evidence.run.phases.end;
-    let mut lanes: BTreeMap<String, Vec<State>> = BTreeMap::new();
+    let mut lanes: BTreeMap<Topic<'_>, Vec<State>> = BTreeMap::new();
     for event in &evidence.events {
-        let Some(change) = read(evidence, &event.what) else {
+        let Some((topic, colour, label)) = change(evidence, &event.what) else {
             continue;
         };
-        let states = lanes.entry(change.lane).or_default();
+        let states = lanes.entry(topic).or_default();
         if let Some(last) = states.last_mut() {
             last.to = event.at;
         }
@@ -133,120 +140,60 @@ fn by_key(
         states.push(State {
             from: event.at,
             to: end.max(event.at),
-            colour: change.colour,
-            label: change.label,
+            colour,
+            label,
             title: format!("{at:+.2} s{blur}: {}", event.what),
         });
     }
-    let lane = |(label, states)| Lane {
-        label,
+    // etcd's members are shown only if they changed.
+    lanes.retain(|topic, states| *topic != Topic::Voters || states.len() > 1);
+    let lane = |(topic, states): (Topic<'_>, _)| Lane {
+        label: topic.label(),
         content: Content::States(states),
     };
     lanes.into_iter().map(lane).collect()
 }
 
-fn server(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Server { server, state, .. } = what else {
-        return None;
-    };
-    let (colour, label) = match state {
-        ServerState::Up => (Colour::Good, "up"),
-        ServerState::Failing => (Colour::Doubtful, "failing"),
-        ServerState::Down => (Colour::Bad, "down"),
-    };
-    Some(StateChange {
-        lane: format!("LB server {server}"),
-        colour,
-        label: label.to_owned(),
-    })
-}
-
-fn holder(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::VirtualIp { node } = what else {
-        return None;
-    };
-    Some(StateChange {
-        lane: "virtual IP".to_owned(),
-        colour: node_colour(evidence, node),
-        label: node.clone(),
-    })
-}
-
-fn leader(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Leader { node, term } = what else {
-        return None;
-    };
-    Some(StateChange {
-        lane: "etcd leader".to_owned(),
-        colour: node
-            .as_ref()
-            .map_or(Colour::Bad, |node| node_colour(evidence, node)),
-        label: format!("{} · term {term}", node.as_deref().unwrap_or("none")),
-    })
-}
-
-fn voters(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Voters { nodes } = what else {
-        return None;
-    };
-    // With two members, losing either loses the quorum.
-    let colour = match nodes.len() {
-        2 => Colour::Doubtful,
-        _ => Colour::Good,
-    };
-    Some(StateChange {
-        lane: "etcd members".to_owned(),
-        colour,
-        label: nodes.join(" "),
-    })
-}
-
-/// Keeps only the lanes with more than one state.
-fn changing(mut lanes: Vec<Lane>) -> Vec<Lane> {
-    lanes.retain(|lane| matches!(&lane.content, Content::States(states) if states.len() > 1));
-    lanes
-}
-
-fn lease(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Lease { lease, holder } = what else {
-        return None;
-    };
-    Some(StateChange {
-        lane: format!("lease {}", lease.trim_start_matches("kube-")),
-        colour: node_colour(evidence, holder),
-        label: holder.clone(),
-    })
-}
-
-fn node(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Node { node, ready } = what else {
-        return None;
-    };
-    let (colour, label) = if ready == "True" {
-        (Colour::Good, "Ready")
-    } else {
-        (Colour::Bad, "NotReady")
-    };
-    Some(StateChange {
-        lane: format!("node {node}"),
-        colour,
-        label: label.to_owned(),
-    })
-}
-
-fn domain(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
-    let Occurrence::Domain {
-        node,
-        change,
-        running,
-    } = what
-    else {
-        return None;
-    };
-    Some(StateChange {
-        lane: format!("domain {node}"),
-        colour: if *running { Colour::Good } else { Colour::Bad },
-        label: change.clone(),
+/// The lane that an event changes, with the new state's colour and label.
+fn change<'a>(evidence: &Evidence, what: &'a Occurrence) -> Option<(Topic<'a>, Colour, String)> {
+    let colour_of = |node: &String| node_colour(evidence, node);
+    Some(match what {
+        Occurrence::Server { server, state, .. } => {
+            let (colour, label) = match state {
+                ServerState::Up => (Colour::Good, "up"),
+                ServerState::Failing => (Colour::Doubtful, "failing"),
+                ServerState::Down => (Colour::Bad, "down"),
+            };
+            (Topic::Server(server), colour, label.to_owned())
+        }
+        Occurrence::VirtualIp { node } => (Topic::VirtualIp, colour_of(node), node.clone()),
+        Occurrence::Leader { node, term } => (
+            Topic::Leader,
+            node.as_ref().map_or(Colour::Bad, colour_of),
+            format!("{} · term {term}", node.as_deref().unwrap_or("none")),
+        ),
+        Occurrence::Voters { nodes } => match nodes.len() {
+            // With two members, losing either loses the quorum.
+            2 => (Topic::Voters, Colour::Doubtful, nodes.join(" ")),
+            _ => (Topic::Voters, Colour::Good, nodes.join(" ")),
+        },
+        Occurrence::Lease { lease, holder } => {
+            let lease = lease.trim_start_matches("kube-");
+            (Topic::Lease(lease), colour_of(holder), holder.clone())
+        }
+        Occurrence::Node { node, ready } => match ready.as_str() {
+            "True" => (Topic::Node(node), Colour::Good, "Ready".to_owned()),
+            _ => (Topic::Node(node), Colour::Bad, "NotReady".to_owned()),
+        },
+        Occurrence::Domain {
+            node,
+            change,
+            running,
+        } => {
+            let colour = if *running { Colour::Good } else { Colour::Bad };
+            (Topic::Domain(node), colour, change.clone())
+        }
+        _ => return None,
     })
 }
 

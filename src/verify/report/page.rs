@@ -21,7 +21,7 @@ use crate::judge::counted;
 use crate::operation::in_brief;
 use crate::outage::Window;
 use crate::subject::is_emulated;
-use crate::summary::{facts, headline, never_started, resolution, unanswered, word};
+use crate::summary::{self, facts, headline, never_started, resolution, unanswered, word};
 use crate::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("report.html");
@@ -121,8 +121,8 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
 pub(crate) fn fill_in(template: &str, words: Value) -> Result<String, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(minijinja::UndefinedBehavior::Strict);
-    environment.add_filter("s", |ms: f64| format!("{:.2} s", ms / 1e3));
-    environment.add_filter("ms", |ms: f64| format!("{ms:.1} ms"));
+    environment.add_filter("s", summary::seconds);
+    environment.add_filter("ms", summary::milliseconds);
     environment.add_template("style.css", STYLE)?;
     environment.add_template("checks.html", include_str!("checks.html"))?;
     environment.add_template("client_go.html", super::client_go::TEMPLATE)?;
@@ -250,11 +250,8 @@ fn closeup(evidence: &Evidence, verdict: &Verdict) -> Option<Window> {
         fault = fault.after(Duration::from_secs_f64(late / 1e3));
     }
     let outage = Duration::from_secs_f64(longest / 1e3);
-    let from = fault
-        .0
-        .saturating_sub(u64::try_from(BEFORE.as_micros()).unwrap_or(0));
     let window = Window {
-        from: Moment(from),
+        from: fault.before(BEFORE),
         to: fault.after(AFTER.max(outage * 3 / 2)).min(phases.end),
     };
     (window.length() * 2 < phases.end.since(phases.load)).then_some(window)
