@@ -84,7 +84,7 @@ impl fmt::Display for Balancing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{FAULT, evidence};
+    use crate::fixture::{FAULT, evidence, requests};
     use crate::judge::judge;
     use crate::sample::{Outcome, Probe};
 
@@ -94,9 +94,7 @@ mod tests {
         evidence.run.fault.stills_api_server = stills_api_server;
         let versions = &mut evidence.run.subject.versions;
         versions.insert(LOAD_BALANCER.to_owned(), "external".to_owned());
-        let new = evidence.samples.iter_mut();
-        let new =
-            new.filter(|sample| sample.probe == Probe::NewConnection && sample.start >= FAULT);
+        let new = requests(&mut evidence, Probe::NewConnection, FAULT..);
         for (turn, sample) in new.enumerate() {
             let after = sample.start.since(FAULT);
             let stray = after == Duration::from_secs(27);

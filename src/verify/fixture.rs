@@ -2,6 +2,7 @@
 //! later, and serves again after another 20 s.
 
 mod registers;
+mod support;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,6 +11,10 @@ use std::sync::LazyLock;
 use regent_load::Load;
 use regent_model::config::{Budgets, Limit};
 
+pub(crate) use self::support::{
+    Scratch, assert_passes, assert_ruling, changed, domain, exited, fail_requests, judged, node,
+    observed, passes_in_shell, pod_requests, requests, seen_grade, time_out,
+};
 use super::budget::limits;
 use super::clock::Moment;
 use super::evidence::{
@@ -321,19 +326,10 @@ fn events() -> Vec<Observation> {
         lease: lease.to_owned(),
         holder: holder.to_owned(),
     };
-    let node = |node: &str, ready: &str| Occurrence::Node {
-        node: node.to_owned(),
-        ready: ready.to_owned(),
-    };
     let server = |server: &str, state, reason: &str| Occurrence::Server {
         server: server.to_owned(),
         state,
         reason: reason.to_owned(),
-    };
-    let domain = |change: &str, running| Occurrence::Domain {
-        node: "m2".to_owned(),
-        change: change.to_owned(),
-        running,
     };
     let phase = |phase| Occurrence::Phase { phase };
     note(-10_000, 0, phase(Phase::Baseline));
@@ -344,7 +340,7 @@ fn events() -> Vec<Observation> {
     note(-9_600, 500, lease("kube-controller-manager", "m2"));
     note(-9_600, 500, lease("kube-scheduler", "m1"));
     note(0, 0, phase(Phase::Fault));
-    note(35, 0, domain("stopped", false));
+    note(35, 0, domain("m2", "stopped", false));
     note(
         720,
         0,
@@ -364,7 +360,7 @@ fn events() -> Vec<Observation> {
     note(15_300, 500, lease("kube-controller-manager", "m3"));
     note(21_000, 500, node("m2", "Unknown"));
     note(30_000, 0, phase(Phase::Heal));
-    note(30_900, 0, domain("started", true));
+    note(30_900, 0, domain("m2", "started", true));
     note(48_000, 500, node("m2", "True"));
     note(
         49_000,

@@ -359,14 +359,7 @@ mod tests {
     #[test]
     fn case_umask_of_a_command() {
         let test = "operation::tests::a_command_has_the_caller_s_umask";
-        let again = Command::new("sh")
-            .args(["-c", r#"umask 077; exec "$0" --exact "$1""#])
-            .arg(std::env::current_exe().unwrap())
-            .arg(test)
-            .output()
-            .unwrap();
-        let output = String::from_utf8(again.stdout).unwrap();
-        assert!(output.contains("1 passed"), "{output}");
+        crate::fixture::passes_in_shell("umask 077", test);
     }
 
     #[tokio::test]

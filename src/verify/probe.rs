@@ -226,14 +226,13 @@ impl Probed {
 mod tests {
     use super::*;
     use crate::evidence::Evidence;
-    use crate::fixture::{HEAL, evidence};
+    use crate::fixture::{HEAL, changed, requests};
     use crate::sample::Outcome;
     use crate::summary;
 
     /// Evaluates the good run as [`probe`] would.
     fn seen(change: impl FnOnce(&mut Evidence), budget: u64) -> Probed {
-        let mut evidence = evidence();
-        change(&mut evidence);
+        let mut evidence = changed(change);
         let stored = evidence.history.stored.take();
         let recording = Recording {
             samples: evidence.samples,
@@ -281,10 +280,7 @@ mod tests {
         let partly = seen(
             |evidence| {
                 let dead = HEAL..HEAL.after(Duration::from_secs(10));
-                let reads = evidence.samples.iter_mut();
-                let reads = reads.filter(|one| one.probe == Probe::Read);
-                let reads = reads.filter(|one| dead.contains(&one.start));
-                for read in reads.step_by(2) {
+                for read in requests(evidence, Probe::Read, dead).step_by(2) {
                     read.outcome = Outcome::Closed;
                 }
             },

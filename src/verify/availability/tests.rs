@@ -69,6 +69,14 @@ fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
     wrong.collect()
 }
 
+/// Checks that a change causes exactly one finding, which has this subject and contains `what`.
+#[track_caller]
+fn finds(subject: &str, what: &str, change: impl FnOnce(&mut Seen)) {
+    let wrong = wrong(change);
+    let is_named = matches!(&*wrong, [(of, text)] if of == subject && text.contains(what));
+    assert!(is_named, "{wrong:?}");
+}
+
 /// Right after `up`, the member that joined last must not be reported as a defect.
 #[test]
 fn a_member_is_waited_for_while_its_kubelet_reports() {
@@ -84,98 +92,76 @@ fn a_member_is_waited_for_while_its_kubelet_reports() {
 #[test]
 fn each_defect_is_named_with_what_it_means() {
     assert_eq!(wrong(|_| {}), []);
-    type Change = fn(&mut Seen);
-    let cases: [(&str, &str, Change); 20] = [
-        ("certificates", "1 of 4 new connections reached", |seen| {
-            seen.unproven = 1;
-        }),
-        (
-            "connections",
-            "1 of 3 new connections got no response",
-            |seen| {
-                seen.shown[1] = None;
-            },
-        ),
-        (
-            "connections",
-            "all 20 new connections went to only 1 of 3",
-            |seen| {
-                seen.shown = vec![Some(vec![1]); 20];
-            },
-        ),
-        (
-            "connections",
-            "all 20 new connections went to only 2 of 3",
-            |seen| {
-                seen.shown = vec![Some(vec![1]); 19];
-                seen.shown.push(Some(vec![2]));
-            },
-        ),
-        ("endpoint", "is not set", |seen| seen.endpoint = None),
-        ("endpoint", "kubeadm did not create", |seen| {
-            (seen.by_kubeadm, seen.endpoint) = (false, None);
-        }),
-        ("endpoint", "is m1's own address", |seen| {
-            let own = seen.nodes[0].address.clone().unwrap();
-            seen.endpoint = Some(format!("{own}:6443"));
-        }),
-        ("endpoint", "is m2's own address", |seen| {
-            seen.endpoint = Some("m2".to_owned());
-        }),
-        (
-            "etcd",
-            "etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail",
-            |seen| {
-                seen.members[1].ready = false;
-            },
-        ),
-        (
-            "etcd",
-            "a member at 192.0.2.9, which has no pod: quorum is 3 of 4, and 3 are ready, of which none can fail",
-            |seen| seen.left = Some(["192.0.2.9".to_owned()].into()),
-        ),
-        ("etcd", "no etcd pod exists", |seen| seen.members.clear()),
-        ("API servers", "m3 is not serving", |seen| {
-            seen.serving.retain(|name| name != "m3");
-        }),
-        ("nodes", "w1 is not Ready", |seen| {
-            seen.nodes[3].ready = false;
-        }),
-        (
-            "DNS",
-            "every CoreDNS pod is on m1: if that node fails, DNS is down for 30 s",
-            |seen| {
-                seen.dns[1].node = Some("m1".to_owned());
-            },
-        ),
-        ("DNS", "no CoreDNS pod is ready", |seen| seen.dns.clear()),
-        ("lost workers", "after 350 s", |seen| seen.flags.truncate(2)),
-        ("versions", "v1.36.3 and v1.37.2", |seen| {
-            seen.nodes[3].kubelet = "v1.36.3".to_owned();
-        }),
-        ("certificates", "until 2027-01-02", |seen| {
-            seen.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
-        }),
-        ("certificates", "could not be read", |seen| {
-            seen.certified_until = None;
-        }),
-        (
-            "control plane",
-            "no node has the control-plane role",
-            |seen| {
-                for node in &mut seen.nodes {
-                    node.control_plane = false;
-                }
-            },
-        ),
-    ];
-    for (subject, what, change) in cases {
-        let wrong = wrong(change);
-        assert!(
-            matches!(&*wrong, [(of, said)] if of == subject && said.contains(what)),
-            "{subject}, {what}: {wrong:?}"
-        );
-    }
+    let what = "1 of 4 new connections reached";
+    finds("certificates", what, |seen| {
+        seen.unproven = 1;
+    });
+    let what = "1 of 3 new connections got no response";
+    finds("connections", what, |seen| {
+        seen.shown[1] = None;
+    });
+    let what = "all 20 new connections went to only 1 of 3";
+    finds("connections", what, |seen| {
+        seen.shown = vec![Some(vec![1]); 20];
+    });
+    let what = "all 20 new connections went to only 2 of 3";
+    finds("connections", what, |seen| {
+        seen.shown = vec![Some(vec![1]); 19];
+        seen.shown.push(Some(vec![2]));
+    });
+    finds("endpoint", "is not set", |seen| seen.endpoint = None);
+    finds("endpoint", "kubeadm did not create", |seen| {
+        (seen.by_kubeadm, seen.endpoint) = (false, None);
+    });
+    finds("endpoint", "is m1's own address", |seen| {
+        let own = seen.nodes[0].address.clone().unwrap();
+        seen.endpoint = Some(format!("{own}:6443"));
+    });
+    finds("endpoint", "is m2's own address", |seen| {
+        seen.endpoint = Some("m2".to_owned());
+    });
+    let what = "etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail";
+    finds("etcd", what, |seen| {
+        seen.members[1].ready = false;
+    });
+    let what = "a member at 192.0.2.9, which has no pod: quorum is 3 of 4, and 3 are ready, of which none can fail";
+    finds("etcd", what, |seen| {
+        seen.left = Some(["192.0.2.9".to_owned()].into());
+    });
+    finds("etcd", "no etcd pod exists", |seen| {
+        seen.members.clear();
+    });
+    finds("API servers", "m3 is not serving", |seen| {
+        seen.serving.retain(|name| name != "m3");
+    });
+    finds("nodes", "w1 is not Ready", |seen| {
+        seen.nodes[3].ready = false;
+    });
+    let what = "every CoreDNS pod is on m1: if that node fails, DNS is down for 30 s";
+    finds("DNS", what, |seen| {
+        seen.dns[1].node = Some("m1".to_owned());
+    });
+    finds("DNS", "no CoreDNS pod is ready", |seen| {
+        seen.dns.clear();
+    });
+    finds("lost workers", "after 350 s", |seen| {
+        seen.flags.truncate(2);
+    });
+    finds("versions", "v1.36.3 and v1.37.2", |seen| {
+        seen.nodes[3].kubelet = "v1.36.3".to_owned();
+    });
+    finds("certificates", "until 2027-01-02", |seen| {
+        seen.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
+    });
+    finds("certificates", "could not be read", |seen| {
+        seen.certified_until = None;
+    });
+    let what = "no node has the control-plane role";
+    finds("control plane", what, |seen| {
+        for node in &mut seen.nodes {
+            node.control_plane = false;
+        }
+    });
 }
 
 /// A member whose node was removed has no pod, but still counts for etcd's quorum.

@@ -9,17 +9,13 @@ use camino::Utf8Path;
 use regent_model::config::load_checks;
 use regent_model::event::Events;
 use regent_model::fixture::planned;
-use tempfile::TempDir;
 
 use self::servers::{Cluster, web};
 use super::*;
 use crate::clock::Moment;
 use crate::evidence::Phases;
+use crate::fixture::Scratch;
 use crate::observation::Occurrence;
-
-fn path(directory: &TempDir) -> &Utf8Path {
-    Utf8Path::from_path(directory.path()).unwrap()
-}
 
 /// Parses the items of `checks`.
 fn checks(items: &str, directory: &Utf8Path) -> Result<Checks, UnusableFile> {
@@ -70,10 +66,10 @@ async fn pause(millis: u64) {
 
 #[tokio::test]
 async fn requests_have_the_outcome_that_a_pod_would_see() {
-    let (cluster, directory) = (Cluster::new().await, tempfile::tempdir().unwrap());
+    let (cluster, directory) = (Cluster::new().await, Scratch::new());
     let (plain, _server) = web(None).await;
     let certified = rcgen::generate_simple_self_signed(["shop.default".to_owned()]).unwrap();
-    std::fs::write(directory.path().join("ca.crt"), certified.cert.pem()).unwrap();
+    std::fs::write(directory.join("ca.crt"), certified.cert.pem()).unwrap();
     let (secure, _secure_server) = web(Some(&certified)).await;
     let http = |rest: &str| format!("http: 'http://shop.default:{plain}{rest}");
     let tcp = |host: &str| format!("tcp: '{host}:{plain}'");
@@ -122,7 +118,7 @@ async fn requests_have_the_outcome_that_a_pod_would_see() {
         format!("- {{name: c{index}, budget: 1s, every: 1s, {timeout}{keys}}}\n")
     };
     let items: String = cases.iter().enumerate().map(item).collect();
-    let running = cluster.start(&checks(&items, path(&directory)).unwrap());
+    let running = cluster.start(&checks(&items, &directory).unwrap());
     // Moving waits for one attempt of each check.
     running.avoid(["w1".parse().unwrap()].into()).await;
     let lines = running.into_lines();
@@ -178,12 +174,12 @@ async fn a_node_that_forbids_forwarding_is_no_outage() {
 
 #[tokio::test]
 async fn a_ledger_finds_a_loss_among_older_records() {
-    let (cluster, directory) = (Cluster::new().await, tempfile::tempdir().unwrap());
-    let file = directory.path().join("rows");
+    let (cluster, directory) = (Cluster::new().await, Scratch::new());
+    let file = directory.join("rows");
     let older: String = (0..2000).map(|number| format!("| {number} |\n")).collect();
     std::fs::write(&file, &older).unwrap();
     let item = "- {name: rows, every: 100ms, ledger: {write: [sh, -c, 'echo \"| $1 |\" >>rows', sh], list: [cat, rows]}}";
-    let running = started(&cluster, item, path(&directory)).await;
+    let running = started(&cluster, item, &directory).await;
     let fault = cluster.recorder.clock.now();
     std::fs::write(&file, &older).unwrap();
     pause(300).await;
@@ -208,15 +204,15 @@ async fn a_ledger_whose_commands_do_not_fit_is_not_ready() {
 
 #[tokio::test]
 async fn a_command_reaches_a_service_and_is_awaited_within_its_budget() {
-    let (cluster, directory) = (Cluster::new().await, tempfile::tempdir().unwrap());
+    let (cluster, directory) = (Cluster::new().await, Scratch::new());
     let (port, _server) = web(None).await;
     let script = "[ ! -e down ] && [ $KUBECONFIG = /admin.conf ] && exec 3<>/dev/tcp/$WEB_HOST/$(WEB_PORT) \
                   && printf \"GET / HTTP/1.0\\r\\n\\r\\n\" >&3 && grep -q 200 <&3";
     let item = format!(
         "- {{name: web, exec: [bash, -c, '{script}'], forward: {{WEB: 'shop:{port}'}}, every: 200ms, timeout: 1s, budget: 30s}}"
     );
-    let running = started(&cluster, &item, path(&directory)).await;
-    let (fault, down) = (cluster.recorder.clock.now(), directory.path().join("down"));
+    let running = started(&cluster, &item, &directory).await;
+    let (fault, down) = (cluster.recorder.clock.now(), directory.join("down"));
     std::fs::write(&down, "").unwrap();
     pause(600).await;
     let recover = async {
@@ -252,8 +248,8 @@ fn a_fault_that_leaves_no_node_is_known_in_advance() {
 
 #[test]
 fn an_unusable_program_is_refused_before_the_run() {
-    let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("order.sh"), "").unwrap();
+    let directory = Scratch::new();
+    std::fs::write(directory.join("order.sh"), "").unwrap();
     for (program, expected) in [
         ("./typo.sh", "there is no file"),
         ("./order.sh", "chmod +x"),
@@ -261,7 +257,7 @@ fn an_unusable_program_is_refused_before_the_run() {
         ("'./order.sh now'", "only the program"),
     ] {
         let item = format!("- {{name: a, budget: 2s, exec: [{program}]}}");
-        let unusable = checks(&item, path(&directory)).unwrap_err();
+        let unusable = checks(&item, &directory).unwrap_err();
         assert_eq!(unusable.key, "checks[0].exec");
         assert!(unusable.message.contains(expected), "{unusable:?}");
     }

@@ -1,6 +1,9 @@
+use super::sabotage::{after, fails_with, is_void_with};
 use super::*;
 use crate::evidence::Workload;
-use crate::fixture::{FAULT, HEAL, evidence};
+use crate::fixture::{
+    FAULT, HEAL, Scratch, assert_passes, assert_ruling, evidence, fail_requests, judged, requests,
+};
 use crate::observation::{Observation, Occurrence, PodState};
 use crate::sample::Outcome;
 
@@ -9,26 +12,10 @@ mod figures;
 mod limits;
 mod surroundings;
 
-/// Judges the good run after `spoil` has changed it.
-fn judged(spoil: impl FnOnce(&mut Evidence)) -> Verdict {
-    let mut evidence = evidence();
-    spoil(&mut evidence);
-    judge(&evidence)
-}
-
-fn expect(verdict: &Verdict, ruling: Ruling, reason: &str) {
-    assert_eq!(verdict.verdict, ruling, "{:?}", verdict.reasons);
-    let named = verdict.reasons.iter().any(|found| found.contains(reason));
-    assert!(named, "no `{reason}` in {:?}", verdict.reasons);
-}
-
 #[test]
 fn a_good_run_passes() {
     let verdict = judged(|_| {});
-    assert_eq!(
-        (verdict.verdict, &verdict.reasons),
-        (Ruling::Pass, &Vec::new())
-    );
+    assert_passes(&verdict);
     assert!(verdict.budgets.iter().all(|check| check.held));
     // Five probes, the longest request, three dependencies of pods, and two for the node's return. No pods had to move.
     assert_eq!(verdict.budgets.len(), 11);
@@ -39,17 +26,10 @@ fn a_good_run_passes() {
 fn a_slow_request_at_the_very_end_is_no_outage() {
     let slow = |last: usize, failing: u64| {
         judged(|evidence| {
-            let reads = evidence.samples.iter_mut();
-            let reads = reads.filter(|sample| sample.probe == Probe::Read);
-            let mut reads: Vec<_> = reads.collect();
+            let before = after(HEAL, 2000..2000 + failing);
+            fail_requests(evidence, Probe::Read, before, Outcome::Closed);
+            let mut reads: Vec<_> = requests(evidence, Probe::Read, ..).collect();
             reads.sort_by_key(|sample| sample.start);
-            let from = HEAL.after(Duration::from_secs(2));
-            let before = from..from.after(Duration::from_millis(failing));
-            for sample in &mut reads {
-                if before.contains(&sample.start) {
-                    sample.outcome = Outcome::Closed;
-                }
-            }
             for sample in reads.into_iter().rev().take(last) {
                 sample.end = sample.start.after(Duration::from_millis(1100));
             }
@@ -57,9 +37,9 @@ fn a_slow_request_at_the_very_end_is_no_outage() {
     };
     for failing in [0, 1000] {
         let verdict = slow(1, failing);
-        assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
+        assert_passes(&verdict);
         assert!(verdict.probes[&Probe::Read].healing.unwrap().recovered);
-        expect(&slow(2, failing), Ruling::Fail, "outage of reads: no end");
+        assert_ruling(&slow(2, failing), Ruling::Fail, "outage of reads: no end");
     }
 }
 
@@ -79,89 +59,66 @@ fn a_contradiction_lists_every_call() {
 
 #[test]
 fn a_lost_write_fails_whatever_else_is_true() {
-    let verdict = judged(|evidence| {
+    fails_with("acknowledged writes lost: 1 (w-000007)", |evidence| {
         evidence.history.stored.as_mut().unwrap().remove(7);
         evidence.run.proofs.clear();
     });
-    expect(
-        &verdict,
-        Ruling::Fail,
-        "acknowledged writes lost: 1 (w-000007)",
-    );
 }
 
 #[test]
 fn a_broken_budget_fails() {
-    let verdict = judged(|evidence| {
+    fails_with("outage of writes", |evidence| {
         evidence.run.budgets_ms.insert(Budget::WriteOutage, 1000);
     });
-    expect(&verdict, Ruling::Fail, "outage of writes");
 }
 
 #[test]
 fn an_outage_that_never_ends_fails() {
     let verdict = judged(|evidence| {
-        let reads = |sample: &&mut Sample| sample.probe == Probe::Read && sample.start > FAULT;
-        for sample in evidence.samples.iter_mut().filter(reads) {
-            sample.outcome = Outcome::Status(503);
-        }
+        fail_requests(evidence, Probe::Read, FAULT.., Outcome::Status(503));
     });
-    expect(&verdict, Ruling::Fail, "outage of reads: no end");
+    assert_ruling(&verdict, Ruling::Fail, "outage of reads: no end");
     assert!(!verdict.probes[&Probe::Read].recovered);
 }
 
 #[test]
 fn a_gap_while_healing_counts_on_its_own() {
     let spoil = |evidence: &mut Evidence, from_ms: u64, to_ms: u64| {
-        let (from, to) = (HEAL.0 + from_ms * 1000, HEAL.0 + to_ms * 1000);
-        let hit = |sample: &&mut Sample| {
-            sample.probe == Probe::NewConnection && (from..to).contains(&sample.start.0)
-        };
-        for sample in evidence.samples.iter_mut().filter(hit) {
-            sample.outcome = Outcome::Connect;
-        }
+        let period = after(HEAL, from_ms..to_ms);
+        fail_requests(evidence, Probe::NewConnection, period, Outcome::Connect);
     };
     let within = judged(|evidence| spoil(evidence, 2000, 3000));
-    assert_eq!(within.verdict, Ruling::Pass, "{:?}", within.reasons);
+    assert_passes(&within);
     let report = &within.probes[&Probe::NewConnection];
     assert!(report.outage_ms < 2000.0 && report.healing.unwrap().outage_ms > 900.0);
     let beyond = judged(|evidence| spoil(evidence, 2000, 5000));
-    expect(&beyond, Ruling::Fail, "outage of new connections");
+    assert_ruling(&beyond, Ruling::Fail, "outage of new connections");
 }
 
 #[test]
 fn a_fault_without_effect_makes_the_run_void() {
-    let verdict = judged(|evidence| evidence.run.proofs[1].holds = false);
-    expect(
-        &verdict,
-        Ruling::Void,
-        "the fault did not take effect: could not confirm that m2 no longer answers",
-    );
-    let verdict = judged(|evidence| evidence.run.proofs.clear());
-    expect(&verdict, Ruling::Void, "the fault did not take effect");
+    let reason = "the fault did not take effect: could not confirm that m2 no longer answers";
+    is_void_with(reason, |evidence| evidence.run.proofs[1].holds = false);
+    is_void_with("the fault did not take effect", |evidence| {
+        evidence.run.proofs.clear();
+    });
     let verdict = judged(|evidence| evidence.run.phases.fault = None);
-    expect(&verdict, Ruling::Void, "no fault was injected");
+    assert_ruling(&verdict, Ruling::Void, "no fault was injected");
     assert!(verdict.budgets.is_empty());
 }
 
 #[test]
 fn an_unhealthy_cluster_makes_the_run_void() {
-    let verdict = judged(|evidence| evidence.run.sick.push("nodes: not ready: w2".to_owned()));
-    expect(
-        &verdict,
-        Ruling::Void,
-        "unhealthy before the fault: nodes: not ready: w2",
-    );
-    let verdict = judged(|evidence| {
+    let reason = "unhealthy before the fault: nodes: not ready: w2";
+    is_void_with(reason, |evidence| {
+        evidence.run.sick.push("nodes: not ready: w2".to_owned());
+    });
+    let reason = "requests (new connections) failed or were slow";
+    is_void_with(reason, |evidence| {
         for sample in evidence.samples.iter_mut().take(100) {
             sample.outcome = Outcome::Timeout;
         }
     });
-    expect(
-        &verdict,
-        Ruling::Void,
-        "requests (new connections) failed or were slow",
-    );
 }
 
 /// An interrupt is not reported as an unhealthy cluster.
@@ -181,19 +138,15 @@ fn an_interrupted_run_says_so_and_nothing_else_first() {
 fn a_busy_cluster_may_calm_down_before_the_baseline() {
     let baseline = |from: u64| {
         judged(|evidence| {
-            let five = |sample: &&mut Sample| {
-                sample.probe == Probe::NewConnection && sample.start < Moment(5_000_000)
-            };
-            for sample in evidence.samples.iter_mut().filter(five) {
-                sample.outcome = Outcome::Timeout;
-            }
+            let early = ..Moment(5_000_000);
+            fail_requests(evidence, Probe::NewConnection, early, Outcome::Timeout);
             evidence.run.phases.baseline = Some(Moment(from * 1_000_000));
         })
     };
     let calm = baseline(5);
-    assert_eq!(calm.verdict, Ruling::Pass, "{:?}", calm.reasons);
+    assert_passes(&calm);
     let said = "requests (new connections) failed or were slow";
-    expect(&baseline(4), Ruling::Void, said);
+    assert_ruling(&baseline(4), Ruling::Void, said);
 }
 
 /// The requests had not failed by the time of the fault, but the fault did not make them hang.
@@ -202,16 +155,14 @@ fn requests_that_hung_before_the_fault_make_the_run_void() {
     let hanging = |from: u64, to: u64| {
         judged(|evidence| {
             let since = Moment(from * 1000)..Moment(to * 1000);
-            let reads = evidence.samples.iter_mut();
-            let hit = reads.filter(|s| s.probe == Probe::Read && since.contains(&s.start));
-            for sample in hit.step_by(3) {
+            for sample in requests(evidence, Probe::Read, since).step_by(3) {
                 sample.end = sample.start.after(Duration::from_secs(6));
             }
             evidence.run.phases.baseline = Some(Moment(5_000_000));
         })
     };
     let unhealthy = "the cluster was unhealthy before the fault: 27 of 100 requests (reads) failed or were slow";
-    expect(&hanging(5000, 9000), Ruling::Void, unhealthy);
+    assert_ruling(&hanging(5000, 9000), Ruling::Void, unhealthy);
     // The fault may explain requests that started in the last second.
     let caught = hanging(9000, 10_000);
     assert_ne!(caught.verdict, Ruling::Void, "{:?}", caught.reasons);
@@ -220,33 +171,28 @@ fn requests_that_hung_before_the_fault_make_the_run_void() {
 #[test]
 fn a_single_stall_before_the_fault_is_forgiven() {
     let verdict = judged(|evidence| evidence.samples[40].outcome = Outcome::Timeout);
-    assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
+    assert_passes(&verdict);
 }
 
 #[test]
 fn too_low_a_load_makes_the_run_void() {
-    let verdict = judged(|evidence| {
+    is_void_with("the load was too low", |evidence| {
         evidence
             .samples
             .retain(|s| s.scheduled.0 % 200_000 < 100_000);
     });
-    expect(&verdict, Ruling::Void, "the load was too low");
-    let verdict = judged(|evidence| {
+    is_void_with("started over 250 ms late", |evidence| {
         for sample in evidence.samples.iter_mut().step_by(5) {
             sample.scheduled = Moment(sample.scheduled.0.saturating_sub(400_000));
         }
     });
-    expect(&verdict, Ruling::Void, "started over 250 ms late");
 }
 
 #[test]
 fn without_the_final_read_nothing_is_proven() {
-    let verdict = judged(|evidence| evidence.history.stored = None);
-    expect(
-        &verdict,
-        Ruling::Fail,
-        "the final quorum read did not complete",
-    );
+    fails_with("the final quorum read did not complete", |evidence| {
+        evidence.history.stored = None;
+    });
 }
 
 #[test]
@@ -258,9 +204,9 @@ fn what_went_wrong_afterwards_fails() {
             .trouble
             .push("m2 was not back after 240 s: it is not Ready".to_owned());
     });
-    expect(&verdict, Ruling::Fail, "m2 was not back");
-    expect(&verdict, Ruling::Fail, "node Ready again: never");
-    expect(&verdict, Ruling::Fail, "node serves again: never");
+    assert_ruling(&verdict, Ruling::Fail, "m2 was not back");
+    assert_ruling(&verdict, Ruling::Fail, "node Ready again: never");
+    assert_ruling(&verdict, Ruling::Fail, "node serves again: never");
 }
 
 #[test]
@@ -314,8 +260,7 @@ fn a_lost_workers_pods_are_followed() {
 
 #[test]
 fn a_verdict_survives_its_files() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = camino::Utf8Path::from_path(directory.path()).unwrap();
+    let path = &Scratch::new();
     let evidence = evidence();
     evidence.write(path).unwrap();
     assert_eq!(Evidence::read(path).unwrap(), evidence);
@@ -329,8 +274,7 @@ fn a_verdict_survives_its_files() {
 
 #[test]
 fn damaged_evidence_is_named() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = camino::Utf8Path::from_path(directory.path()).unwrap();
+    let path = &Scratch::new();
     evidence().write(path).unwrap();
     std::fs::write(path.join("events.jsonl"), "{}\n").unwrap();
     let error = crate::evaluate(path).unwrap_err().to_string();

@@ -19,6 +19,14 @@ fn acknowledged(number: u64) -> Write {
     write(number, Fate::Acknowledged(number + 1000))
 }
 
+fn rejected(number: u64) -> Write {
+    write(number, Fate::Rejected("http403".to_owned()))
+}
+
+fn timed_out(number: u64) -> Write {
+    write(number, Fate::Indeterminate("timeout".to_owned()))
+}
+
 fn stored(number: u64) -> Stored {
     Stored {
         name: format!("w-{number}"),
@@ -51,11 +59,8 @@ fn history(writes: Vec<Write>, delivered: &[u64], kept: &[u64]) -> History {
         covered: vec![covered("m1")],
         writes,
         deliveries: delivered.iter().copied().map(delivery).collect(),
-        interruptions: Vec::new(),
-        calls: Vec::new(),
-        lists: Vec::new(),
         stored: Some(kept.iter().copied().map(stored).collect()),
-        kept: Vec::new(),
+        ..History::default()
     }
 }
 
@@ -96,8 +101,8 @@ fn every_write_is_entered_once() {
     let writes = vec![
         acknowledged(1),
         acknowledged(2),
-        write(3, Fate::Rejected("http403".to_owned())),
-        write(4, Fate::Indeterminate("timeout".to_owned())),
+        rejected(3),
+        timed_out(4),
         write(5, Fate::Indeterminate("closed".to_owned())),
     ];
     let mut case = history(writes, &[], &[1, 2, 4]);
@@ -116,11 +121,7 @@ fn every_write_is_entered_once() {
 
 #[test]
 fn lost_altered_and_resurrected_writes_are_found() {
-    let writes = vec![
-        acknowledged(1),
-        acknowledged(2),
-        write(3, Fate::Rejected("http403".to_owned())),
-    ];
+    let writes = vec![acknowledged(1), acknowledged(2), rejected(3)];
     let mut case = history(writes, &[], &[2, 3]);
     case.stored.as_mut().unwrap()[0].content = "something else".to_owned();
     let found = ledger(&case, &[]);
@@ -215,8 +216,7 @@ fn a_member_is_compared_with_the_quorum_at_the_same_revision() {
             .map(|number| (format!("w-{number}"), number + 1000))
             .collect(),
     };
-    let open = || vec![write(1, Fate::Indeterminate("timeout".to_owned()))];
-    let mut case = history(open(), &[], &[]);
+    let mut case = history(vec![timed_out(1)], &[], &[]);
     case.kept = vec![kept(None, 9, &[1]), kept(Some("m1"), 9, &[])];
     let found = ledger(&case, &[]);
     assert_eq!(
@@ -285,10 +285,7 @@ fn every_watch_has_to_deliver_everything() {
 
 #[test]
 fn a_watch_may_deliver_what_is_indeterminate_and_not_what_was_rejected() {
-    let writes = vec![
-        write(1, Fate::Indeterminate("timeout".to_owned())),
-        write(2, Fate::Rejected("http403".to_owned())),
-    ];
+    let writes = vec![timed_out(1), rejected(2)];
     let found = watch(&history(writes, &[1, 2], &[]));
     assert_eq!(found.resurrected, names(&[2]));
     assert!(found.missed.is_empty() && found.altered.is_empty());
@@ -303,8 +300,7 @@ fn a_watch_has_to_deliver_what_is_stored_unless_it_ended_before() {
         (&[2], &[1, 2, 3], &[1]),
         (&[], &[1, 2], &[1, 2]), // it never began to deliver
     ] {
-        let open = |number| write(number, Fate::Indeterminate("timeout".to_owned()));
-        let writes = vec![open(1), acknowledged(2), open(3)];
+        let writes = vec![timed_out(1), acknowledged(2), timed_out(3)];
         let found = watch(&history(writes, delivered, kept));
         assert_eq!(found.missed, names(missed), "{delivered:?} {kept:?}");
     }
@@ -345,17 +341,20 @@ fn a_watch_that_no_api_server_takes_up_again_owes_nothing_later() {
 /// The write was never acknowledged, but a watcher may have acted on it.
 #[test]
 fn what_a_watch_has_delivered_stays_stored() {
-    let open = |number| write(number, Fate::Indeterminate("timeout".to_owned()));
     for (kept, lost) in [
         (&[1, 2, 3][..], &[][..]),
         (&[2, 3], &[1]),
         (&[1, 2], &[]), // delivered after the last read
         (&[], &[]),     // the final read failed
     ] {
-        let case = history(vec![open(1), acknowledged(2), open(3)], &[1, 2, 3], kept);
+        let case = history(
+            vec![timed_out(1), acknowledged(2), timed_out(3)],
+            &[1, 2, 3],
+            kept,
+        );
         assert_eq!(watch(&case).lost, names(lost), "{kept:?}");
     }
-    let mut case = history(vec![open(1), acknowledged(2)], &[1, 2], &[1, 2]);
+    let mut case = history(vec![timed_out(1), acknowledged(2)], &[1, 2], &[1, 2]);
     case.deliveries[0].version -= 1;
     assert_eq!(watch(&case).altered, names(&[1]));
 }

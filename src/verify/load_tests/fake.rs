@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rcgen::SanType;
+use regent_load::{Endpoint, Stored};
 use regent_testing::authority::Authority;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -50,13 +51,13 @@ pub(crate) enum Mode {
     RequiresOwner,
 }
 
-/// The message of [`Mood::RequiresOwner`].
+/// The message of [`Mode::RequiresOwner`].
 pub(crate) const DENIED: &str =
     "ValidatingAdmissionPolicy 'owner' with binding 'owner' denied request: needs an owner label";
 
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
-    pub(crate) kubeconfig: String,
+    kubeconfig: String,
     mode: watch::Sender<Mode>,
     store: Arc<Mutex<Store>>,
     _server: AbortOnDropHandle<()>,
@@ -113,20 +114,19 @@ impl Fake {
         self.store.lock().unwrap().connections
     }
 
-    /// Returns what is stored: name, version, content.
-    pub(crate) fn stored(&self) -> Vec<(String, u64, String)> {
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        crate::kubeconfig::endpoint(&self.kubeconfig, self.address).unwrap()
+    }
+
+    pub(crate) fn stored(&self) -> Vec<Stored> {
         let store = self.store.lock().unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
-        let objects = store.objects.iter();
-        objects
-            .map(|(version, o)| {
-                (
-                    text(&o["metadata"]["name"]),
-                    *version,
-                    text(&o["data"]["content"]),
-                )
-            })
-            .collect()
+        let stored = store.objects.iter().map(|(version, object)| Stored {
+            name: text(&object["metadata"]["name"]),
+            version: *version,
+            content: text(&object["data"]["content"]),
+        });
+        stored.collect()
     }
 
     /// Returns the stored objects of a kind.

@@ -8,7 +8,7 @@ mod shutdown;
 use std::time::Duration;
 
 use regent_load::{
-    Clock, Fate, History, Kept, Load, Order, Outcome, Probe, Probes, Recording, Server, Stored,
+    Clock, Fate, History, Kept, Load, Order, Outcome, Probe, Probes, Recording, Server,
 };
 use regent_model::wait::Wait;
 use rustix::process::{Resource, getrlimit};
@@ -30,6 +30,14 @@ const SHORT_TIMEOUT: Load = Load {
     ..LOAD
 };
 
+/// The probes that send requests on a schedule.
+const SCHEDULED: [Probe; 4] = [
+    Probe::NewConnection,
+    Probe::ReusedConnection,
+    Probe::Read,
+    Probe::Write,
+];
+
 async fn start(fake: &Fake) -> Probes {
     start_with(fake, LOAD).await
 }
@@ -37,7 +45,7 @@ async fn start(fake: &Fake) -> Probes {
 async fn start_with(fake: &Fake, load: Load) -> Probes {
     fake.put("anchor");
     let order = Order {
-        endpoint: kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap(),
+        endpoint: fake.endpoint(),
         servers: vec![Server {
             name: "m1".to_owned(),
             address: fake.address,
@@ -94,18 +102,10 @@ fn history(fake: &Fake, recording: &Recording) -> History {
     let agreed = Kept {
         member: None,
         revision: 0,
-        keys: keys
-            .map(|(name, version, _)| (name.clone(), *version))
-            .collect(),
+        keys: keys.map(|it| (it.name.clone(), it.version)).collect(),
     };
-    let stored = stored.into_iter();
-    let stored = stored.map(|(name, version, content)| Stored {
-        name,
-        version,
-        content,
-    });
     History {
-        stored: Some(stored.collect()),
+        stored: Some(stored),
         kept: vec![agreed],
         ..recording.history.clone()
     }
@@ -127,12 +127,7 @@ async fn a_healthy_server_gives_good_samples_of_every_kind() {
     let probes = start(&fake).await;
     good(&probes, 60).await;
     let recording = probes.stop().await.unwrap();
-    for probe in [
-        Probe::NewConnection,
-        Probe::ReusedConnection,
-        Probe::Read,
-        Probe::Write,
-    ] {
+    for probe in SCHEDULED {
         assert_eq!(outcomes(&recording, probe), [Outcome::Good], "{probe:?}");
     }
     let history = history(&fake, &recording);
@@ -162,12 +157,7 @@ async fn samples_begin_on_their_schedule_while_earlier_ones_hang() {
     fake.set(Mode::Healthy);
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
-    for probe in [
-        Probe::NewConnection,
-        Probe::ReusedConnection,
-        Probe::Read,
-        Probe::Write,
-    ] {
+    for probe in SCHEDULED {
         let turns: Vec<_> = recording
             .samples
             .iter()
@@ -299,7 +289,7 @@ fn the_load_goes_nowhere_but_to_the_planned_endpoint() {
 #[tokio::test]
 async fn nothing_secret_is_shown() {
     let fake = Fake::start().await;
-    let endpoint = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
+    let endpoint = fake.endpoint();
     assert_eq!(
         format!("{endpoint:?}"),
         format!("Endpoint({})", fake.address)
@@ -320,21 +310,14 @@ async fn clients_that_hang_leave_room_for_others() {
 #[test]
 fn case_room_of_a_usual_shell() {
     let test = "load_tests::clients_that_hang_leave_room_for_others";
-    let again = std::process::Command::new("sh")
-        .args(["-c", r#"ulimit -S -n 1024; exec "$0" --exact "$1""#])
-        .arg(std::env::current_exe().unwrap())
-        .arg(test)
-        .output()
-        .unwrap();
-    let said = String::from_utf8(again.stdout).unwrap();
-    assert!(said.contains("1 passed"), "{said}");
+    crate::fixture::passes_in_shell("ulimit -S -n 1024", test);
 }
 
 /// An observer that stayed connected to an unhealthy API server would see nothing.
 #[tokio::test]
 async fn a_connection_is_reused_while_requests_succeed() {
     let fake = Fake::start().await;
-    let each = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
+    let each = fake.endpoint();
     let keeping = each.keeping();
     // Counts the new connections for three requests.
     for (endpoint, status, wanted) in [(&each, 200, 3), (&keeping, 200, 1), (&keeping, 500, 2)] {

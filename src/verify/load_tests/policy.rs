@@ -10,12 +10,12 @@ use tokio_util::sync::CancellationToken;
 use super::fake::{DENIED, Fake, Mode};
 use crate::api::{Api, ApiError, deployment};
 use crate::fixture::evidence;
-use crate::{History, Probed, VerifyError, Watched, judge, kubeconfig, probe, summary};
+use crate::{History, Probed, VerifyError, Watched, judge, probe, summary};
 
 async fn with_policy() -> (Fake, Endpoint) {
     let fake = Fake::start().await;
     fake.set(Mode::RequiresOwner);
-    let endpoint = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
+    let endpoint = fake.endpoint();
     (fake, endpoint)
 }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 use regent_model::config::{self, Machine};
 
 use super::*;
-use crate::fixture::evidence;
+use crate::fixture::{Scratch, evidence, seen_grade};
 use crate::judge::judge;
 use crate::report::tests::snapshot;
 use crate::sample::Probe;
@@ -174,23 +174,12 @@ fn errors_name_the_file_and_the_cause() {
 
 #[test]
 fn a_cell_is_as_expected_better_or_worse() {
-    let cell = |expect: &str, grade: &str| Cell {
-        fault: "kill".to_owned(),
-        target: Target::EtcdLeader,
-        expect: expect.parse().unwrap(),
-        hold: None,
-        during: None,
-        after: None,
-        twin: None,
-        short: false,
-        figures: None,
-        checks: Vec::new(),
-        workloads: None,
-        seen: Some(Seen::Grade {
-            grade: grade.parse().unwrap(),
-            run: "run".to_owned(),
-            reasons: Vec::new(),
-        }),
+    let cell = |expect: &str, grade: &str| {
+        let row = format!("- {{faults: [kill], targets: [etcd-leader], expect: {expect}}}");
+        Cell {
+            seen: Some(seen_grade(grade)),
+            ..matrix(&row).unwrap().cells.remove(0)
+        }
     };
     for (expect, grade, fine, word) in [
         ("survives", "survives", true, "survives"),
@@ -321,11 +310,7 @@ fn a_matrix_of_only_unsupported_cells_does_not_pass() {
         cell.seen = Some(Seen::Missing("the disk is the host's".to_owned()));
     }
     assert!(!matrix.is_fine());
-    matrix.cells[0].seen = Some(Seen::Grade {
-        grade: Grade::Returns,
-        run: "run".to_owned(),
-        reasons: Vec::new(),
-    });
+    matrix.cells[0].seen = Some(seen_grade("returns"));
     assert!(matrix.is_fine());
     // As with `--shard 3/3` of two cells.
     matrix.cells.clear();
@@ -364,8 +349,7 @@ fn a_matrix_has_a_test_case_for_each_cell() {
 
 #[test]
 fn a_matrix_of_a_newer_format_is_not_resumed() {
-    let scratch = tempfile::tempdir().unwrap();
-    let directory = Utf8Path::from_path(scratch.path()).unwrap();
+    let directory = &Scratch::new();
     let mut matrix = filled();
     // Older files do not name their cluster.
     for cluster in [None, Some("demo".parse().unwrap())] {

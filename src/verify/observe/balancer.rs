@@ -182,49 +182,37 @@ mod tests {
 
     #[test]
     fn haproxys_lines_about_servers_are_read() {
-        let read = |line| match parse("lb1", line) {
-            Some(Occurrence::Server {
+        for (line, server, state, reason) in [
+            (
+                "<133>Server control-plane/m2 is DOWN, reason: Layer4 timeout, check duration: 301ms. 2 active and 0 \
+                 backup servers left. 3 sessions active, 0 requeued, 0 remaining in queue.",
+                "m2",
+                ServerState::Down,
+                "Layer4 timeout, check duration: 301ms",
+            ),
+            (
+                "Server control-plane/m2 is UP, reason: Layer7 check passed, code: 200, check duration: 4ms. 3 active \
+                 and 0 backup servers online. 0 sessions requeued, 0 total in queue.",
+                "m2",
+                ServerState::Up,
+                "Layer7 check passed, code: 200, check duration: 4ms",
+            ),
+            (
+                "Health check for server control-plane/m3 failed, reason: Layer6 timeout, check duration: 2000ms, \
+                 status: 2/3 UP.",
+                "m3",
+                ServerState::Failing,
+                "Layer6 timeout, check duration: 2000ms, status: 2/3 UP",
+            ),
+        ] {
+            let (server, reason) = (server.to_owned(), reason.to_owned());
+            let expected = Occurrence::Server {
                 server,
                 state,
                 reason,
-            }) => Some((server, state, reason)),
-            _ => None,
-        };
-        let owned =
-            |server: &str, state, reason: &str| Some((server.to_owned(), state, reason.to_owned()));
-        assert_eq!(
-            read(
-                "<133>Server control-plane/m2 is DOWN, reason: Layer4 timeout, check duration: 301ms. 2 active and 0 \
-                 backup servers left. 3 sessions active, 0 requeued, 0 remaining in queue."
-            ),
-            owned(
-                "m2",
-                ServerState::Down,
-                "Layer4 timeout, check duration: 301ms"
-            )
-        );
-        assert_eq!(
-            read(
-                "Server control-plane/m2 is UP, reason: Layer7 check passed, code: 200, check duration: 4ms. 3 active \
-                 and 0 backup servers online. 0 sessions requeued, 0 total in queue."
-            ),
-            owned(
-                "m2",
-                ServerState::Up,
-                "Layer7 check passed, code: 200, check duration: 4ms"
-            )
-        );
-        assert_eq!(
-            read(
-                "Health check for server control-plane/m3 failed, reason: Layer6 timeout, check duration: 2000ms, \
-                 status: 2/3 UP."
-            ),
-            owned(
-                "m3",
-                ServerState::Failing,
-                "Layer6 timeout, check duration: 2000ms, status: 2/3 UP"
-            )
-        );
+            };
+            assert_eq!(parse("lb1", line), Some(expected));
+        }
         for other in [
             "Health check for server control-plane/m3 succeeded, reason: Layer7 check passed, status: 3/3 UP.",
             "backend control-plane has no server available!",
@@ -234,7 +222,7 @@ mod tests {
             "198.18.0.1:40112 [22/Nov/2026:20:00:00.000] kubernetes control-plane/m1 1/0/5 100 -- 4/4/3/1/0 0/0",
             "",
         ] {
-            assert_eq!(read(other), None, "{other}");
+            assert_eq!(parse("lb1", other), None, "{other}");
         }
         let node = "lb1".to_owned();
         let taken = parse("lb1", "(endpoint) Entering MASTER STATE");

@@ -21,6 +21,17 @@ fn judged(table: &[(u64, u64, Ask, Answer)]) -> RegistersReport {
     })
 }
 
+#[track_caller]
+fn assert_sound(table: &[(u64, u64, Ask, Answer)]) {
+    let report = judged(table);
+    assert!(report.sound(), "{report:?}");
+}
+
+#[track_caller]
+fn assert_unsound(table: &[(u64, u64, Ask, Answer)]) {
+    assert!(!judged(table).sound());
+}
+
 fn open() -> Answer {
     Answer::Indeterminate("timeout".to_owned())
 }
@@ -37,13 +48,7 @@ fn many_indeterminate_calls_stay_decidable() {
         history.push((at, at + 1, Ask::Write(1000 + turn), Answer::Done));
         history.push((at + 2, at + 3, Ask::Read, Answer::Holds(1000 + turn)));
     }
-    let report = judged(&history);
-    assert!(
-        report.sound(),
-        "{:?} {:?}",
-        report.undecided,
-        report.contradictions
-    );
+    assert_sound(&history);
 }
 
 /// Indeterminate deletions have no value by which to rule them out. Rounds of three concurrent calls leave the order
@@ -61,130 +66,90 @@ fn many_indeterminate_deletions_stay_decidable() {
             (at + 6, at + 7, Ask::Read, Answer::Holds(value)),
         ]);
     }
-    let report = judged(&history);
-    assert!(
-        report.sound(),
-        "{:?} {:?}",
-        report.undecided,
-        report.contradictions
-    );
+    assert_sound(&history);
 }
 
 #[test]
 fn answers_that_have_an_order() {
-    for (what, history) in [
-        (
-            "a read during a write may see either value",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 9, Ask::Write(2), Answer::Done),
-                (3, 4, Ask::Read, Answer::Holds(1)),
-                (5, 6, Ask::Read, Answer::Holds(2)),
-            ],
-        ),
-        (
-            "what was never answered may come true late, or never",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Write(2), open()),
-                (4, 5, Ask::Write(3), open()),
-                (6, 7, Ask::Read, Answer::Holds(1)),
-                (8, 9, Ask::Read, Answer::Holds(3)),
-            ],
-        ),
-        (
-            "so may what was deleted, which a client saw",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Delete, open()),
-                (4, 5, Ask::Read, Answer::Holds(1)),
-                (6, 7, Ask::Read, Answer::Absent),
-            ],
-        ),
-        (
-            "a repeated request conflicts with itself",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Conflict),
-                (2, 3, Ask::Swap { from: 1, to: 2 }, Answer::Conflict),
-                (4, 5, Ask::Read, Answer::Holds(2)),
-                (6, 7, Ask::Delete, Answer::Absent),
-                (8, 9, Ask::Read, Answer::Absent),
-            ],
-        ),
-        (
-            "a call that was refused did nothing",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Write(2), Answer::Rejected("http429".to_owned())),
-                (4, 5, Ask::Read, Answer::Holds(1)),
-            ],
-        ),
-    ] {
-        let report = judged(&history);
-        assert!(report.sound(), "{what}: {report:?}");
-    }
+    // A read during a write may see either value.
+    assert_sound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 9, Ask::Write(2), Answer::Done),
+        (3, 4, Ask::Read, Answer::Holds(1)),
+        (5, 6, Ask::Read, Answer::Holds(2)),
+    ]);
+    // What was never answered may come true late, or never.
+    assert_sound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Write(2), open()),
+        (4, 5, Ask::Write(3), open()),
+        (6, 7, Ask::Read, Answer::Holds(1)),
+        (8, 9, Ask::Read, Answer::Holds(3)),
+    ]);
+    // So may what was deleted, which a client saw.
+    assert_sound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Delete, open()),
+        (4, 5, Ask::Read, Answer::Holds(1)),
+        (6, 7, Ask::Read, Answer::Absent),
+    ]);
+    // A repeated request conflicts with itself.
+    assert_sound(&[
+        (0, 1, Ask::Create(1), Answer::Conflict),
+        (2, 3, Ask::Swap { from: 1, to: 2 }, Answer::Conflict),
+        (4, 5, Ask::Read, Answer::Holds(2)),
+        (6, 7, Ask::Delete, Answer::Absent),
+        (8, 9, Ask::Read, Answer::Absent),
+    ]);
+    // A call that was refused did nothing.
+    assert_sound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Write(2), Answer::Rejected("http429".to_owned())),
+        (4, 5, Ask::Read, Answer::Holds(1)),
+    ]);
 }
 
 #[test]
 fn answers_without_an_order() {
-    for (what, history) in [
-        (
-            "a write is gone again",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Write(2), Answer::Done),
-                (4, 5, Ask::Read, Answer::Holds(1)),
-            ],
-        ),
-        (
-            "two swaps of the same value",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 5, Ask::Swap { from: 1, to: 2 }, Answer::Done),
-                (2, 5, Ask::Swap { from: 1, to: 3 }, Answer::Done),
-            ],
-        ),
-        (
-            "a deleted object is there",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Delete, Answer::Done),
-                (4, 5, Ask::Read, Answer::Holds(1)),
-            ],
-        ),
-        (
-            "what was refused is there",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Write(2), Answer::Rejected("http403".to_owned())),
-                (4, 5, Ask::Read, Answer::Holds(2)),
-            ],
-        ),
-        (
-            "a value that was never written",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Read, Answer::Holds(u64::MAX)),
-            ],
-        ),
-        (
-            "made twice",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Create(2), Answer::Done),
-            ],
-        ),
-        (
-            "written, and yet not there",
-            vec![
-                (0, 1, Ask::Create(1), Answer::Done),
-                (2, 3, Ask::Write(2), Answer::Absent),
-            ],
-        ),
-    ] {
-        let report = judged(&history);
-        assert!(!report.sound(), "{what}");
-    }
+    // A write is gone again.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Write(2), Answer::Done),
+        (4, 5, Ask::Read, Answer::Holds(1)),
+    ]);
+    // Two swaps of the same value.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 5, Ask::Swap { from: 1, to: 2 }, Answer::Done),
+        (2, 5, Ask::Swap { from: 1, to: 3 }, Answer::Done),
+    ]);
+    // A deleted object is there.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Delete, Answer::Done),
+        (4, 5, Ask::Read, Answer::Holds(1)),
+    ]);
+    // What was refused is there.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Write(2), Answer::Rejected("http403".to_owned())),
+        (4, 5, Ask::Read, Answer::Holds(2)),
+    ]);
+    // A value that was never written.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Read, Answer::Holds(u64::MAX)),
+    ]);
+    // Made twice.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Create(2), Answer::Done),
+    ]);
+    // Written, and yet not there.
+    assert_unsound(&[
+        (0, 1, Ask::Create(1), Answer::Done),
+        (2, 3, Ask::Write(2), Answer::Absent),
+    ]);
 }
 
 /// One read in a long history is stale. Two calls are enough to show the contradiction.

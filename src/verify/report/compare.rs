@@ -191,8 +191,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::Seen;
-    use crate::fixture::evidence;
+    use crate::fixture::{evidence, seen_grade};
     use crate::{Probe, Scenario, judge};
 
     #[test]
@@ -247,11 +246,7 @@ mod tests {
         let text = "- {faults: [kill, pause], targets: [m1], expect: 12s}";
         let fast = Matrix::wanted(text, "m.yaml".into()).unwrap();
         let mut stock = fast.clone();
-        stock.cells[1].seen = Some(Seen::Grade {
-            grade: "10s".parse().unwrap(),
-            run: "run".to_owned(),
-            reasons: Vec::new(),
-        });
+        stock.cells[1].seen = Some(seen_grade("10s"));
         let text = compare_matrices([("fast", &fast), ("stock", &stock)]).text();
         let told = "fast: 0 of 2 as expected\nstock: 1 of 2 as expected\n\n  pause of m1: not run → back after 10.0 s\n";
         assert_eq!(text, told);

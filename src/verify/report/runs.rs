@@ -83,13 +83,12 @@ fn is_fine_or_open(cell: &Cell) -> bool {
 mod tests {
     use super::*;
     use crate::evidence::pretty;
-    use crate::fixture::evidence;
-    use crate::{Seen, judge};
+    use crate::fixture::{Scratch, evidence, seen_grade};
+    use crate::judge;
 
     #[test]
     fn a_run_is_found_whatever_its_directory_is_called() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let directory = &Scratch::new();
         let run = directory.join("50% of #12?");
         std::fs::create_dir(&run).unwrap();
         let verdict = pretty(&judge(&evidence()));
@@ -101,18 +100,13 @@ mod tests {
 
     #[test]
     fn a_matrix_that_went_worse_fails_before_its_end() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let directory = &Scratch::new();
         let text = "- {faults: [kill, pause], targets: [m1], expect: survives}";
         let mut matrix = Matrix::wanted(text, "m.yaml".into()).unwrap();
         let at = directory.join("matrix");
         std::fs::create_dir(&at).unwrap();
         for (grade, class) in [("survives", "void"), ("3s", "fail")] {
-            matrix.cells[0].seen = Some(Seen::Grade {
-                grade: grade.parse().unwrap(),
-                run: "run".to_owned(),
-                reasons: Vec::new(),
-            });
+            matrix.cells[0].seen = Some(seen_grade(grade));
             matrix.write(&at).unwrap();
             let page = runs(directory).unwrap();
             let word = format!("<span class=\"word {class}\">MATRIX</span>");

@@ -98,6 +98,7 @@ fn file(directory: &Utf8Path, path: &str) -> io::Result<(&'static str, Vec<u8>)>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::Scratch;
 
     fn asked(directory: &Utf8Path, host: &str, path: &str) -> (u16, String) {
         let request = Request::get(path).header(HOST, host).body(()).unwrap();
@@ -111,8 +112,7 @@ mod tests {
 
     #[test]
     fn only_what_is_below_the_directory_is_shown_and_only_here() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &Scratch::new();
         let directory = root.join("evidence");
         std::fs::create_dir_all(directory.join("run")).unwrap();
         std::fs::write(directory.join("run/the report.html"), "<p>").unwrap();

@@ -1,7 +1,5 @@
 use std::time::Duration;
 
-use camino::Utf8Path;
-
 use super::impact::impact;
 use super::junit::junit;
 use super::lanes::lanes;
@@ -9,11 +7,10 @@ use super::page::{page, write};
 use super::svg::draw;
 use crate::clock::Moment;
 use crate::evidence::{Evidence, FaultRecord, pretty};
-use crate::fixture::{FAULT, HEAL, evidence, stall_host};
+use crate::fixture::{FAULT, HEAL, Scratch, changed, evidence, exited, stall_host};
 use crate::history::{Answer, Ask};
 use crate::in_cluster_probes::Dependency;
 use crate::judge::judge;
-use crate::operation::OperationRecord;
 use crate::outage::Window;
 use crate::sample::{Outcome, Probe, Sample};
 use crate::scenario::{Fault, Scenario};
@@ -41,9 +38,7 @@ fn failed() -> Evidence {
 }
 
 fn void() -> Evidence {
-    let mut evidence = evidence();
-    evidence.run.proofs[2].holds = false;
-    evidence
+    changed(|evidence| evidence.run.proofs[2].holds = false)
 }
 
 #[test]
@@ -79,18 +74,21 @@ fn terminal_output() {
     );
 }
 
-#[test]
-fn text_from_the_cluster_is_escaped_in_html() {
+/// The good run with a failed health check, and with `logged` as the reason in every line of haproxy's.
+fn with_cluster_text(sick: &str, logged: &str) -> Evidence {
     let mut evidence = evidence();
-    evidence
-        .run
-        .sick
-        .push("<script>alert(1)</script>".to_owned());
+    evidence.run.sick.push(sick.to_owned());
     for event in &mut evidence.events {
         if let crate::Occurrence::Server { reason, .. } = &mut event.what {
-            "<b>&".clone_into(reason);
+            logged.clone_into(reason);
         }
     }
+    evidence
+}
+
+#[test]
+fn text_from_the_cluster_is_escaped_in_html() {
+    let evidence = with_cluster_text("<script>alert(1)</script>", "<b>&");
     let html = page(&evidence, &judge(&evidence)).unwrap();
     assert!(!html.contains("<script>alert") && !html.contains("<b>"));
     assert!(html.contains("&lt;b&gt;&amp;"));
@@ -101,11 +99,7 @@ fn text_from_the_cluster_is_escaped_in_html() {
 fn a_command_on_a_busy_machine_is_described_as_such() {
     let mut evidence = evidence();
     evidence.run.load.rate_hz = 5;
-    evidence.run.operation = Some(OperationRecord {
-        command: "regent up".to_owned(),
-        status: Some(0),
-        last_line: String::new(),
-    });
+    evidence.run.operation = Some(exited("regent up", 0, ""));
     let html = page(&evidence, &judge(&evidence)).unwrap();
     for said in [
         "Around the longest gap",
@@ -124,11 +118,7 @@ fn a_script_stands_below_the_heading() {
     let scenario = Scenario::new(Fault::Command(script.to_owned()));
     let mut evidence = evidence();
     evidence.run.fault = FaultRecord::of(&scenario, scenario.words());
-    evidence.run.operation = Some(OperationRecord {
-        command: script.to_owned(),
-        status: Some(0),
-        last_line: String::new(),
-    });
+    evidence.run.operation = Some(exited(script, 0, ""));
     let verdict = judge(&evidence);
     let heading = headline(&verdict);
     assert!(heading.contains(" `regent replace m1 …`: "), "{heading}");
@@ -190,8 +180,7 @@ fn a_page_stays_small_however_long_an_outage_is() {
 /// The list of runs links to the page of every run that has a verdict.
 #[test]
 fn a_run_has_its_page_before_its_verdict() {
-    let scratch = tempfile::tempdir().unwrap();
-    let out = Utf8Path::from_path(scratch.path()).unwrap();
+    let out = &Scratch::new();
     std::fs::create_dir(out.join("report.html")).unwrap();
     let evidence = evidence();
     write(&evidence, &judge(&evidence), out).unwrap_err();
@@ -391,13 +380,7 @@ fn a_run_that_never_started_shows_its_reason_and_no_measurements() {
 #[test]
 fn text_from_the_cluster_stays_text_in_xml() {
     let hostile = "<b>&\u{1b}[31m\u{ffff}";
-    let mut evidence = evidence();
-    evidence.run.sick.push(hostile.to_owned());
-    for event in &mut evidence.events {
-        if let crate::Occurrence::Server { reason, .. } = &mut event.what {
-            hostile.clone_into(reason);
-        }
-    }
+    let evidence = with_cluster_text(hostile, hostile);
     let (from, to) = (evidence.run.phases.load, evidence.run.phases.end);
     let drawn = draw(&lanes(&evidence), &evidence.run, Window { from, to });
     for xml in [drawn, junit(&judge(&evidence)).unwrap()] {

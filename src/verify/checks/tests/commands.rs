@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use regent_model::wait::Wait;
 
-use super::{path, pause};
+use super::pause;
 use crate::checks::command::{Commands, MAX_OUTPUT};
+use crate::fixture::Scratch;
 
 fn shell(script: &str) -> Vec<String> {
     ["sh", "-c", script].map(str::to_owned).into()
@@ -15,7 +16,7 @@ fn shell(script: &str) -> Vec<String> {
 const LEAVES_A_CHILD: &str = "sleep 60 & echo $! >new; mv new pid;";
 
 /// Waits until the process in the file `pid` has ended, and removes the file.
-async fn assert_child_ends(directory: &std::path::Path) {
+async fn assert_child_ends(directory: &Scratch) {
     let pid = std::fs::read_to_string(directory.join("pid")).unwrap();
     std::fs::remove_file(directory.join("pid")).unwrap();
     let stat = format!("/proc/{}/stat", pid.trim());
@@ -27,8 +28,8 @@ async fn assert_child_ends(directory: &std::path::Path) {
 
 #[tokio::test]
 async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
-    let directory = tempfile::tempdir().unwrap();
-    let commands = Commands::start(path(&directory), Vec::new(), None).unwrap();
+    let directory = Scratch::new();
+    let commands = Commands::start(&directory, Vec::new(), None).unwrap();
     for (rest, seconds, outcome, detail) in [
         ("echo stuck; wait", 1, "timeout", "timeout of 1s: stuck"),
         ("yes", 20, "output", "cut off after 1 MiB"),
@@ -51,14 +52,14 @@ async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
                 assert!(failure.detail.contains(detail), "{failure:?}");
             }
         }
-        assert_child_ends(directory.path()).await;
+        assert_child_ends(&directory).await;
     }
 }
 
 #[tokio::test]
 async fn arguments_reach_the_program_without_a_shell() {
-    let directory = tempfile::tempdir().unwrap();
-    let commands = Commands::start(path(&directory), Vec::new(), Some("/bin/sh".into())).unwrap();
+    let directory = Scratch::new();
+    let commands = Commands::start(&directory, Vec::new(), Some("/bin/sh".into())).unwrap();
     let words = ["kubectl", "-c", "echo \"$0\" $PORT", "$(PORT); $(date) *"].map(str::to_owned);
     let variables = [("PORT".to_owned(), "7".to_owned())];
     let limit = Duration::from_secs(20);
@@ -77,27 +78,27 @@ async fn commands_end_with_a_killed_regent() {
         let limit = Duration::from_secs(30);
         return drop(commands.run(&words, &[], limit, MAX_OUTPUT).await);
     }
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Scratch::new();
     let test = "checks::tests::commands::commands_end_with_a_killed_regent";
     let mut regent = tokio::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
-        .env(AS_REGENT, directory.path())
+        .env(AS_REGENT, directory.as_str())
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    while !directory.path().join("pid").exists() {
+    while !directory.join("pid").exists() {
         assert_eq!(regent.try_wait().unwrap(), None);
         pause(10).await;
     }
     regent.kill().await.unwrap();
-    assert_child_ends(directory.path()).await;
+    assert_child_ends(&directory).await;
 }
 
 #[tokio::test]
 async fn a_program_that_regent_finds_starts_even_if_path_lacks_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let environment = vec![("PATH".to_owned(), path(&directory).to_string())];
-    let commands = Commands::start(path(&directory), environment, None).unwrap();
+    let directory = Scratch::new();
+    let environment = vec![("PATH".to_owned(), directory.to_string())];
+    let commands = Commands::start(&directory, environment, None).unwrap();
     let (words, limit) = (shell("echo ok"), Duration::from_secs(20));
     let output = commands.run(&words, &[], limit, MAX_OUTPUT).await;
     assert_eq!(output.unwrap(), b"ok\n");

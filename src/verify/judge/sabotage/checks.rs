@@ -2,22 +2,14 @@
 
 use std::time::Duration;
 
-use camino::Utf8Path;
-
-use super::each;
+use super::{fails_with, is_void_with};
 use crate::checks::Line;
 use crate::checks::fixture::{FIRST_RECORD, add, failing};
-use crate::fixture::evidence;
+use crate::fixture::{Scratch, assert_passes, evidence, judged};
 use crate::{
     Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Seen, Verdict, brief, compare,
     compared_with_checks, evaluate, is_bearable, judge, report, series,
 };
-
-fn judged(change: impl FnOnce(&mut Evidence)) -> Verdict {
-    let mut evidence = evidence();
-    change(&mut evidence);
-    judge(&evidence)
-}
 
 /// The verdict of a run whose check `shop` is refused for this many milliseconds from the fault.
 fn out_for(ms: i64) -> Verdict {
@@ -45,44 +37,34 @@ fn lose_one(_: &mut String, records: &mut Vec<u64>) {
 
 #[test]
 fn each_kind_of_check_fails_the_run_over_its_budget() {
-    each(&[
-        (
-            "http",
-            |e| add(e, "shop", "http", failing(0..2000, "http503")),
-            Ruling::Fail,
-            "check `shop`: outage of 2.01 s, the budget is 2 s; first failure: it said <http503>",
-        ),
-        (
-            "tcp, during the healing",
-            |e| add(e, "db", "tcp", failing(35_000..40_000, "refused")),
-            Ruling::Fail,
-            "check `db`: outage of 5.01 s",
-        ),
-        (
-            "exec, for good",
-            |e| add(e, "orders", "exec", failing(54_500..i64::MAX, "exit1")),
-            Ruling::Fail,
-            "check `orders`: the outage did not end",
-        ),
-        (
-            "successes that hang until the healing",
-            |e| {
-                add(e, "shop", "http", |_| None);
-                let (fault, heal) = (e.run.phases.fault.unwrap(), e.run.phases.heal.unwrap());
-                for line in &mut e.optional.checks {
-                    if let Line::Attempt(attempt) = line
-                        && (fault..heal).contains(&attempt.start)
-                    {
-                        attempt.end = heal;
-                    }
-                }
-            },
-            Ruling::Fail,
-            "check `shop`: outage of 30.00 s",
-        ),
-    ]);
+    // http.
+    let reason =
+        "check `shop`: outage of 2.01 s, the budget is 2 s; first failure: it said <http503>";
+    fails_with(reason, |e| {
+        add(e, "shop", "http", failing(0..2000, "http503"));
+    });
+    // tcp, during the healing.
+    fails_with("check `db`: outage of 5.01 s", |e| {
+        add(e, "db", "tcp", failing(35_000..40_000, "refused"));
+    });
+    // exec, for good.
+    fails_with("check `orders`: the outage did not end", |e| {
+        add(e, "orders", "exec", failing(54_500..i64::MAX, "exit1"));
+    });
+    // Successes that hang until the healing.
+    fails_with("check `shop`: outage of 30.00 s", |e| {
+        add(e, "shop", "http", |_| None);
+        let (fault, heal) = (e.run.phases.fault.unwrap(), e.run.phases.heal.unwrap());
+        for line in &mut e.optional.checks {
+            if let Line::Attempt(attempt) = line
+                && (fault..heal).contains(&attempt.start)
+            {
+                attempt.end = heal;
+            }
+        }
+    });
     let within = out_for(1900);
-    assert_eq!(within.verdict, Ruling::Pass, "{:?}", within.reasons);
+    assert_passes(&within);
     let check = only(&within);
     let figures = (check.outage_ms, check.resolution_ms, check.failed);
     assert_eq!((figures, check.held), ((Some(1910.0), 100.0, 19), true));
@@ -161,61 +143,44 @@ fn unobserved_attempts_between_successes_cannot_hide_a_share_of_failures() {
 
 #[test]
 fn a_check_that_fails_before_the_fault_voids_the_run() {
-    each(&[
-        (
-            "once",
-            |e| add(e, "shop", "exec", failing(-500..-400, "exit1")),
-            Ruling::Void,
-            "check `shop` failed before the fault: it said <exit1>",
-        ),
-        (
-            "no attempts",
-            |e| {
-                add(e, "shop", "tcp", |_| None);
-                e.optional.checks.truncate(1);
-            },
-            Ruling::Void,
-            "check `shop` did not run before the fault",
-        ),
-    ]);
+    // Once.
+    let reason = "check `shop` failed before the fault: it said <exit1>";
+    is_void_with(reason, |e| {
+        add(e, "shop", "exec", failing(-500..-400, "exit1"));
+    });
+    // No attempts.
+    is_void_with("check `shop` did not run before the fault", |e| {
+        add(e, "shop", "tcp", |_| None);
+        e.optional.checks.truncate(1);
+    });
     let starting = judged(|e| add(e, "shop", "tcp", failing(-10_000..-9000, "refused")));
     assert_eq!(starting.verdict, Ruling::Pass);
 }
 
 #[test]
 fn a_lost_vantage_point_is_neither_an_outage_nor_a_pass() {
-    each(&[
-        (
-            "every node is hit",
-            |e| add(e, "shop", "http", failing(0..50_000, "unobserved")),
-            Ruling::Void,
-            "check `shop` could not run for 50.10 s from -0.1 s, so its outage is unknown: it said",
-        ),
-        (
-            "an outage may go on unseen",
-            |e| {
-                add(e, "shop", "http", |ms| match ms {
-                    0..1000 => Some("refused"),
-                    1000..3000 => Some("unobserved"),
-                    _ => None,
-                });
-            },
-            Ruling::Void,
-            "could not run for 2.10 s",
-        ),
-        (
-            "the outage that was seen is too long already",
-            |e| {
-                add(e, "shop", "http", |ms| match ms {
-                    0..3000 => Some("refused"),
-                    3000..20_000 => Some("unobserved"),
-                    _ => None,
-                });
-            },
-            Ruling::Fail,
-            "outage of 2.90 s",
-        ),
-    ]);
+    // Every node is hit.
+    let reason =
+        "check `shop` could not run for 50.10 s from -0.1 s, so its outage is unknown: it said";
+    is_void_with(reason, |e| {
+        add(e, "shop", "http", failing(0..50_000, "unobserved"));
+    });
+    // An outage may go on unseen.
+    is_void_with("could not run for 2.10 s", |e| {
+        add(e, "shop", "http", |ms| match ms {
+            0..1000 => Some("refused"),
+            1000..3000 => Some("unobserved"),
+            _ => None,
+        });
+    });
+    // The outage that was seen is too long already.
+    fails_with("outage of 2.90 s", |e| {
+        add(e, "shop", "http", |ms| match ms {
+            0..3000 => Some("refused"),
+            3000..20_000 => Some("unobserved"),
+            _ => None,
+        });
+    });
     let moved = judged(|e| add(e, "shop", "http", failing(5000..6200, "unobserved")));
     let check = only(&moved);
     assert_eq!(moved.verdict, Ruling::Pass);
@@ -241,46 +206,28 @@ fn an_interrupted_run_blames_no_check() {
 
 #[test]
 fn a_ledger_reports_lost_records() {
-    each(&[
-        (
-            "one is lost",
-            |e| ledger(e, lose_one),
-            Ruling::Fail,
-            "check `rows`: 1 of 641 acknowledged records lost (1800000000000099); the first was acknowledged at -0.1 s",
-        ),
-        (
-            "in a void run",
-            |e| {
-                ledger(e, lose_one);
-                e.run.proofs.clear();
-            },
-            Ruling::Fail,
-            "acknowledged records lost",
-        ),
-        (
-            "the list has only an earlier run's records",
-            |e| ledger(e, |_, records| *records = (0..1000).collect()),
-            Ruling::Fail,
-            "641 of 641 acknowledged records lost",
-        ),
-        (
-            "the list is cut off",
-            |e| ledger(e, |outcome, _| *outcome = "output".to_owned()),
-            Ruling::Fail,
-            "no write is verified",
-        ),
-        (
-            "there is no list",
-            |e| {
-                ledger(e, |_, _| {});
-                e.optional.checks.pop();
-            },
-            Ruling::Fail,
-            "no write is verified",
-        ),
-    ]);
-    let (mut lost, directory) = (evidence(), tempfile::tempdir().unwrap());
-    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    // One is lost.
+    let reason = "check `rows`: 1 of 641 acknowledged records lost (1800000000000099); the first was acknowledged at -0.1 s";
+    fails_with(reason, |e| ledger(e, lose_one));
+    // In a void run.
+    fails_with("acknowledged records lost", |e| {
+        ledger(e, lose_one);
+        e.run.proofs.clear();
+    });
+    // The list has only an earlier run's records.
+    fails_with("641 of 641 acknowledged records lost", |e| {
+        ledger(e, |_, records| *records = (0..1000).collect());
+    });
+    // The list is cut off.
+    fails_with("no write is verified", |e| {
+        ledger(e, |outcome, _| *outcome = "output".to_owned());
+    });
+    // There is no list.
+    fails_with("no write is verified", |e| {
+        ledger(e, |_, _| {});
+        e.optional.checks.pop();
+    });
+    let (mut lost, directory) = (evidence(), &Scratch::new());
     ledger(&mut lost, lose_one);
     report::write(&lost, &judge(&lost), directory).unwrap();
     let timeline = std::fs::read_to_string(directory.join("timeline.svg")).unwrap();
@@ -297,8 +244,7 @@ fn a_ledger_reports_lost_records() {
 fn next_to_a_ledger_the_writes_of_the_api_are_named() {
     let mut lost = evidence();
     ledger(&mut lost, lose_one);
-    let (verdict, directory) = (judge(&lost), tempfile::tempdir().unwrap());
-    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    let (verdict, directory) = (judge(&lost), &Scratch::new());
     report::write(&lost, &verdict, directory).unwrap();
     let page = std::fs::read_to_string(directory.join("report.html")).unwrap();
     assert!(page.contains("no acknowledged API write was lost"));
@@ -317,8 +263,7 @@ fn checks_appear_in_every_output_as_text() {
         failing(0..3000, "x"),
     );
     let verdict = judge(&evidence);
-    let directory = tempfile::tempdir().unwrap();
-    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    let directory = &Scratch::new();
     evidence.write(directory).unwrap();
     report::write(&evidence, &verdict, directory).unwrap();
     assert_eq!(evaluate(directory).unwrap(), verdict);

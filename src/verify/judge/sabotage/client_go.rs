@@ -15,6 +15,9 @@ fn with_budgets() -> Evidence {
     evidence
 }
 
+/// The name, the change to the evidence, the expected result, and a part of the expected reason.
+type Sabotage = (&'static str, fn(&mut Evidence), Ruling, &'static str);
+
 const SABOTAGES: [Sabotage; 9] = [
     (
         "an informer on a healthy server stalls",
@@ -95,7 +98,7 @@ const SABOTAGES: [Sabotage; 9] = [
 fn each_client_go_budget_notices_its_sabotage() {
     let good = with_budgets();
     let verdict = judge(&good);
-    assert_eq!((verdict.verdict, verdict.reasons), (Ruling::Pass, vec![]));
+    assert_passes(&verdict);
     assert_eq!(verdict.budgets.len(), GOOD.budgets.len() + 3);
     for (name, spoil, ruling, reason) in SABOTAGES {
         let mut evidence = good.clone();
@@ -121,8 +124,7 @@ fn without_a_budget_client_go_changes_no_verdict() {
 fn client_go_budgets_reach_junit_and_survive_the_files() {
     let mut evidence = with_budgets();
     stall(&mut evidence, "m3", 20 * S, 23 * S);
-    let directory = tempfile::tempdir().unwrap();
-    let directory = camino::Utf8Path::from_path(directory.path()).unwrap();
+    let directory = &Scratch::new();
     evidence.write(directory).unwrap();
     let verdict = crate::evaluate(directory).unwrap();
     assert_eq!(verdict, judge(&evidence));

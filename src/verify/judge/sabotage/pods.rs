@@ -1,187 +1,91 @@
 //! Sabotage of the services that pods depend on.
 
 use super::*;
+use crate::fixture::changed;
 
-/// Changes the pods' requests in a period after the fault, on one node or, with `None`, on all.
-fn inside(
-    evidence: &mut Evidence,
-    on: Option<&str>,
-    of: Dependency,
-    (from_ms, to_ms): (u64, u64),
-    change: impl Fn(usize, &mut Question),
-) {
-    let window = FAULT.0 + from_ms * 1000..FAULT.0 + to_ms * 1000;
-    let asked = evidence.inside.iter_mut().filter(|asked| {
-        asked.of == of
-            && on.is_none_or(|node| asked.node.as_str() == node)
-            && window.contains(&asked.start.0)
-    });
-    for (number, asked) in asked.enumerate() {
-        change(number, asked);
-    }
+const DNS: Dependency = Dependency::ClusterDns;
+
+/// Lets one in `each` of the requests from w2 time out, in these milliseconds after the fault.
+fn time_out_each(evidence: &mut Evidence, of: Dependency, each: usize, ms: Range<u64>) {
+    let requests = pod_requests(evidence, Some("w2"), of, after(FAULT, ms));
+    requests.step_by(each).for_each(time_out);
 }
 
-fn unanswered(asked: &mut Question) {
-    asked.end = Moment(asked.start.0 + 5 * S);
-    "timeout".clone_into(&mut asked.outcome);
+/// Lets DNS answer every pod with a server failure.
+fn fail_lookups(evidence: &mut Evidence, period: Range<Moment>) {
+    for request in pod_requests(evidence, None, DNS, period) {
+        "rcode2".clone_into(&mut request.outcome);
+    }
 }
 
 /// The probe pods decide the verdict as much as the external probes.
 #[test]
 fn what_pods_depend_on_is_part_of_the_claim() {
-    each(&[
-        (
-            "DNS is dead for half a minute",
-            |evidence| {
-                inside(
-                    evidence,
-                    None,
-                    Dependency::ClusterDns,
-                    (0, 31_000),
-                    |_, asked| {
-                        unanswered(asked);
-                    },
-                );
-            },
-            Ruling::Fail,
-            "longest gap of cluster DNS",
-        ),
-        (
-            "half of one node's DNS questions go unanswered",
-            |evidence| {
-                let when = (0, 20_000);
-                inside(
-                    evidence,
-                    Some("w2"),
-                    Dependency::ClusterDns,
-                    when,
-                    |number, asked| {
-                        if number % 2 == 0 {
-                            unanswered(asked);
-                        }
-                    },
-                );
-            },
-            Ruling::Fail,
-            "cluster DNS: 33 % of the requests",
-        ),
-        (
-            "more DNS requests fail than the file's own budget allows",
-            |evidence| {
-                evidence.run.cluster_dns_failures = "30%".parse().unwrap();
-                let (of, when) = (Dependency::ClusterDns, (0, 20_000));
-                inside(evidence, Some("w2"), of, when, |number, asked| {
-                    if number % 2 == 0 {
-                        unanswered(asked);
-                    }
-                });
-            },
-            Ruling::Fail,
-            "the limit is 30 %",
-        ),
-        (
-            "hardly a DNS question is answered, late in a longer hold",
-            |evidence| {
-                evidence.run.phases.fault = Some(Moment(FAULT.0 - 6 * S));
-                let (of, when) = (Dependency::ClusterDns, (24_000, 30_000));
-                inside(evidence, Some("w2"), of, when, |number, asked| {
-                    if !number.is_multiple_of(20) {
-                        unanswered(asked);
-                    }
-                });
-            },
-            Ruling::Fail,
-            "cluster DNS: 19 % of the requests from w2 failed or were slow in the worst 30 s",
-        ),
-        (
-            "the kubernetes Service never comes back on one node",
-            |evidence| {
-                let when = (5_000, 60_000);
-                inside(
-                    evidence,
-                    Some("m1"),
-                    Dependency::KubernetesService,
-                    when,
-                    |_, asked| {
-                        unanswered(asked);
-                    },
-                );
-            },
-            Ruling::Fail,
-            "longest gap of the kubernetes Service: no end",
-        ),
-        (
-            "answers take four seconds",
-            |evidence| {
-                let when = (0, 10_000);
-                inside(evidence, None, Dependency::PodService, when, |_, asked| {
-                    asked.end = Moment(asked.start.0 + 4 * S);
-                });
-            },
-            Ruling::Fail,
-            "longest gap from pod to Service",
-        ),
-        (
-            "a Service goes on sending to a dead pod when the node is back",
-            |evidence| {
-                let (of, when) = (Dependency::PodService, (50_000, 55_000));
-                inside(evidence, Some("w2"), of, when, |number, asked| {
-                    if number % 5 == 0 {
-                        unanswered(asked);
-                    }
-                });
-            },
-            Ruling::Fail,
-            "the cluster did not recover: 10 of 50 requests (pod to Service) from w2 failed or were slow",
-        ),
-        (
-            "DNS failed before the fault",
-            |evidence| {
-                for asked in &mut evidence.inside {
-                    if asked.of == Dependency::ClusterDns && asked.start.0 < S {
-                        "rcode2".clone_into(&mut asked.outcome);
-                    }
-                }
-            },
-            Ruling::Void,
-            "requests (cluster DNS) from m1 failed or were slow",
-        ),
-        (
-            "a client stops with the fault",
-            |evidence| {
-                evidence
-                    .inside
-                    .retain(|asked| asked.node.as_str() != "w1" || asked.start < FAULT);
-            },
-            Ruling::Void,
-            "the probe pod on w1 stopped",
-        ),
-        (
-            "no probe pods",
-            |evidence| evidence.run.inside.clear(),
-            Ruling::Void,
-            "no probe pod",
-        ),
-        (
-            "the clients' words are not there",
-            |evidence| evidence.inside.clear(),
-            Ruling::Void,
-            "the probe pod on m1 stopped: 0 of 570 requests (cluster DNS)",
-        ),
-    ]);
-}
-
-fn every_tenth(number: usize, asked: &mut Question) {
-    if number.is_multiple_of(10) {
-        unanswered(asked);
-    }
+    // DNS is dead for half a minute.
+    fails_with("longest gap of cluster DNS", |evidence| {
+        pod_requests(evidence, None, DNS, after(FAULT, 0..31_000)).for_each(time_out);
+    });
+    // Half of one node's DNS questions go unanswered.
+    fails_with("cluster DNS: 33 % of the requests", |evidence| {
+        time_out_each(evidence, DNS, 2, 0..20_000);
+    });
+    // More DNS requests fail than the file's own budget allows.
+    fails_with("the limit is 30 %", |evidence| {
+        evidence.run.cluster_dns_failures = "30%".parse().unwrap();
+        time_out_each(evidence, DNS, 2, 0..20_000);
+    });
+    // Hardly a DNS question is answered, late in a longer hold.
+    let reason = "cluster DNS: 19 % of the requests from w2 failed or were slow in the worst 30 s";
+    fails_with(reason, |evidence| {
+        evidence.run.phases.fault = Some(Moment(FAULT.0 - 6 * S));
+        let late = pod_requests(evidence, Some("w2"), DNS, after(FAULT, 24_000..30_000));
+        for (number, request) in late.enumerate() {
+            if !number.is_multiple_of(20) {
+                time_out(request);
+            }
+        }
+    });
+    // The kubernetes Service never comes back on one node.
+    let reason = "longest gap of the kubernetes Service: no end";
+    fails_with(reason, |evidence| {
+        let (of, period) = (Dependency::KubernetesService, after(FAULT, 5_000..60_000));
+        pod_requests(evidence, Some("m1"), of, period).for_each(time_out);
+    });
+    // Answers take four seconds.
+    fails_with("longest gap from pod to Service", |evidence| {
+        let period = after(FAULT, 0..10_000);
+        for request in pod_requests(evidence, None, Dependency::PodService, period) {
+            request.end = Moment(request.start.0 + 4 * S);
+        }
+    });
+    // A Service goes on sending to a dead pod when the node is back.
+    let reason = "the cluster did not recover: 10 of 50 requests (pod to Service) from w2 failed or were slow";
+    fails_with(reason, |evidence| {
+        time_out_each(evidence, Dependency::PodService, 5, 50_000..55_000);
+    });
+    // DNS failed before the fault.
+    let reason = "requests (cluster DNS) from m1 failed or were slow";
+    is_void_with(reason, |evidence| {
+        fail_lookups(evidence, Moment(0)..Moment(S));
+    });
+    // A client stops with the fault.
+    is_void_with("the probe pod on w1 stopped", |evidence| {
+        evidence
+            .inside
+            .retain(|asked| asked.node.as_str() != "w1" || asked.start < FAULT);
+    });
+    // No probe pods.
+    is_void_with("no probe pod", |evidence| evidence.run.inside.clear());
+    // The clients' words are not there.
+    let reason = "the probe pod on m1 stopped: 0 of 570 requests (cluster DNS)";
+    is_void_with(reason, |evidence| evidence.inside.clear());
 }
 
 /// Drops this many of one pod's requests, spread over the run.
 fn thin_out(evidence: &mut Evidence, drop: usize) {
     let mut number = 0;
     evidence.inside.retain(|asked| {
-        let own = asked.node.as_str() == "w1" && asked.of == Dependency::ClusterDns;
+        let own = asked.node.as_str() == "w1" && asked.of == DNS;
         number += usize::from(own);
         !own || !number.is_multiple_of(3) || number > 3 * drop
     });
@@ -190,23 +94,17 @@ fn thin_out(evidence: &mut Evidence, drop: usize) {
 /// DNS on one node stops responding this many microseconds before the end.
 fn silent_at_the_end(evidence: &mut Evidence, us: u64) {
     let from = Moment(evidence.run.phases.end.0 - us);
-    for asked in &mut evidence.inside {
-        if asked.node.as_str() == "w2" && asked.of == Dependency::ClusterDns {
-            if asked.start >= from {
-                unanswered(asked);
-            } else if asked.start.after(Duration::from_millis(100)) >= from {
-                asked.end = from;
-            }
+    for asked in pod_requests(evidence, Some("w2"), DNS, ..) {
+        if asked.start >= from {
+            time_out(asked);
+        } else if asked.start.after(Duration::from_millis(100)) >= from {
+            asked.end = from;
         }
     }
 }
 
 fn fail_before(evidence: &mut Evidence, number: u64) {
-    for asked in &mut evidence.inside {
-        if asked.of == Dependency::ClusterDns && asked.start.0 < number * 100_000 {
-            "rcode2".clone_into(&mut asked.outcome);
-        }
-    }
+    fail_lookups(evidence, after(Moment(0), 0..number * 100));
     // A request that ends exactly at the fault is not in the baseline.
     let mut last = evidence.inside[0].clone();
     (last.start, last.end) = (Moment(FAULT.0 - 50_000), FAULT);
@@ -218,12 +116,7 @@ fn fail_before(evidence: &mut Evidence, number: u64) {
 fn fail_in_a_short_baseline(evidence: &mut Evidence, number: u64) {
     let from = Moment(FAULT.0 - 4 * S);
     evidence.run.phases.baseline = Some(from);
-    for asked in &mut evidence.inside {
-        let since = from..Moment(from.0 + number * 100_000);
-        if asked.of == Dependency::ClusterDns && since.contains(&asked.start) {
-            "rcode2".clone_into(&mut asked.outcome);
-        }
-    }
+    fail_lookups(evidence, after(from, 0..number * 100));
 }
 
 /// A name, and a change to the good run that must still pass.
@@ -232,13 +125,12 @@ type Allowed = (&'static str, fn(&mut Evidence));
 /// Tests the exact thresholds for pods.
 #[test]
 fn what_pods_may_go_through() {
-    const DNS: Dependency = Dependency::ClusterDns;
     let allowed: [Allowed; 8] = [
         ("a tenth of half a minute's questions", |evidence| {
-            inside(evidence, Some("w2"), DNS, (0, 30_000), every_tenth);
+            time_out_each(evidence, DNS, 10, 0..30_000);
         }),
         ("a tenth once the node is back", |evidence| {
-            inside(evidence, Some("w2"), DNS, (50_000, 55_000), every_tenth);
+            time_out_each(evidence, DNS, 10, 50_000..55_000);
         }),
         ("two of a hundred before", |evidence| {
             fail_before(evidence, 2);
@@ -260,13 +152,12 @@ fn what_pods_may_go_through() {
         ("failures after the end", |evidence| {
             let mut last = evidence.inside[0].clone();
             last.start = evidence.run.phases.end;
-            unanswered(&mut last);
+            time_out(&mut last);
             evidence.inside.push(last);
         }),
     ];
     for (name, spoil) in allowed {
-        let mut evidence = evidence();
-        spoil(&mut evidence);
+        let evidence = changed(spoil);
         let verdict = judge(&evidence);
         assert_eq!(
             verdict.verdict,
@@ -283,68 +174,40 @@ fn what_pods_may_go_through() {
         });
         assert_eq!(report.questions, asked.count() as u64, "{name}");
     }
-    each(&[
-        (
-            "more than a tenth of half a minute's questions",
-            |evidence| {
-                inside(evidence, Some("w2"), DNS, (0, 30_000), every_tenth);
-                inside(evidence, Some("w2"), DNS, (100, 200), |_, asked| {
-                    unanswered(asked);
-                });
-            },
-            Ruling::Fail,
-            "cluster DNS: 10 % of the requests from w2 failed or were slow in the worst 30 s of the fault, the limit is 10 %",
-        ),
-        (
-            "more than a tenth once the node is back",
-            |evidence| {
-                inside(evidence, Some("w2"), DNS, (50_000, 55_000), every_tenth);
-                inside(evidence, Some("w2"), DNS, (50_100, 50_200), |_, asked| {
-                    unanswered(asked);
-                });
-            },
-            Ruling::Fail,
-            "the cluster did not recover: 6 of 50 requests (cluster DNS) from w2",
-        ),
-        (
-            "three of a hundred before",
-            |evidence| fail_before(evidence, 3),
-            Ruling::Void,
-            "3 of 100 requests (cluster DNS) from m1 failed or were slow",
-        ),
-        (
-            "two of forty before",
-            |evidence| fail_in_a_short_baseline(evidence, 2),
-            Ruling::Void,
-            "2 of 40 requests (cluster DNS) from m1 failed or were slow",
-        ),
-        (
-            "less than nine tenths of 570 were asked",
-            |evidence| thin_out(evidence, 650 - 512),
-            Ruling::Void,
-            "w1 stopped: 512 of 570 requests",
-        ),
-        (
-            "a client that began with the fault",
-            |evidence| {
-                evidence
-                    .inside
-                    .retain(|asked| asked.node.as_str() != "w1" || asked.start >= FAULT);
-            },
-            Ruling::Void,
-            "w1 stopped: 550 of 570 requests",
-        ),
-        (
-            "the last good answer came eight seconds before the end",
-            |evidence| silent_at_the_end(evidence, 8 * S),
-            Ruling::Fail,
-            "longest gap of cluster DNS: no end",
-        ),
-        (
-            "the last good answer came a little later",
-            |evidence| silent_at_the_end(evidence, 8 * S - 1000),
-            Ruling::Fail,
-            "longest gap of cluster DNS: 8.00 s",
-        ),
-    ]);
+    // More than a tenth of half a minute's questions.
+    let reason = "cluster DNS: 10 % of the requests from w2 failed or were slow in the worst 30 s of the fault, the limit is 10 %";
+    fails_with(reason, |evidence| {
+        time_out_each(evidence, DNS, 10, 0..30_000);
+        time_out_each(evidence, DNS, 1, 100..200);
+    });
+    // More than a tenth once the node is back.
+    let reason = "the cluster did not recover: 6 of 50 requests (cluster DNS) from w2";
+    fails_with(reason, |evidence| {
+        time_out_each(evidence, DNS, 10, 50_000..55_000);
+        time_out_each(evidence, DNS, 1, 50_100..50_200);
+    });
+    // Three of a hundred before.
+    let reason = "3 of 100 requests (cluster DNS) from m1 failed or were slow";
+    is_void_with(reason, |evidence| fail_before(evidence, 3));
+    // Two of forty before.
+    let reason = "2 of 40 requests (cluster DNS) from m1 failed or were slow";
+    is_void_with(reason, |evidence| fail_in_a_short_baseline(evidence, 2));
+    // Less than nine tenths of 570 were asked.
+    is_void_with("w1 stopped: 512 of 570 requests", |evidence| {
+        thin_out(evidence, 650 - 512);
+    });
+    // A client that began with the fault.
+    is_void_with("w1 stopped: 550 of 570 requests", |evidence| {
+        evidence
+            .inside
+            .retain(|asked| asked.node.as_str() != "w1" || asked.start >= FAULT);
+    });
+    // The last good answer came eight seconds before the end.
+    fails_with("longest gap of cluster DNS: no end", |evidence| {
+        silent_at_the_end(evidence, 8 * S);
+    });
+    // The last good answer came a little later.
+    fails_with("longest gap of cluster DNS: 8.00 s", |evidence| {
+        silent_at_the_end(evidence, 8 * S - 1000);
+    });
 }

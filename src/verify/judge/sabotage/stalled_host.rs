@@ -7,7 +7,6 @@
 
 use super::*;
 use crate::fixture::stall_host;
-use crate::operation::OperationRecord;
 
 type Spoil = fn(&mut Evidence);
 
@@ -16,22 +15,19 @@ const OVERLOADED: &str = "this host's CPUs were overloaded";
 /// Fails every request from outside the cluster in these milliseconds after the fault.
 fn outage(evidence: &mut Evidence, from_ms: u64, to_ms: u64) {
     for probe in [Probe::NewConnection, Probe::ReusedConnection, Probe::Read] {
-        fail_each(evidence, probe, 1, (FAULT, from_ms, to_ms));
+        fail_each(evidence, probe, 1, after(FAULT, from_ms..to_ms));
     }
 }
 
 fn slow_read(evidence: &mut Evidence) {
-    samples(evidence, Probe::Read, (FAULT, 4000, 4050), |_, sample| {
+    for sample in requests(evidence, Probe::Read, after(FAULT, 4000..4050)) {
         sample.end = sample.start.after(Duration::from_millis(1300));
-    });
+    }
 }
 
 fn no_dns(evidence: &mut Evidence) {
-    let requests = evidence.inside.iter_mut();
-    let during = FAULT.0 + 10 * S..FAULT.0 + 20 * S;
-    for request in
-        requests.filter(|it| it.of == Dependency::ClusterDns && during.contains(&it.start.0))
-    {
+    let period = after(FAULT, 10_000..20_000);
+    for request in pod_requests(evidence, None, Dependency::ClusterDns, period) {
         request.outcome = "timeout".to_owned();
     }
 }
@@ -41,15 +37,14 @@ fn late_node(evidence: &mut Evidence) {
 }
 
 fn lost_bystander(evidence: &mut Evidence) {
-    saw(evidence, FAULT.0 + 25 * S, node("w2", "Unknown"));
+    saw(evidence, 25, node("w2", "Unknown"));
 }
 
-fn judged(spoil: impl Fn(&mut Evidence), stalls: &[std::ops::Range<u64>]) -> Verdict {
-    let mut evidence = evidence();
-    spoil(&mut evidence);
-    evidence.events.sort_by_key(|event| event.at);
-    stall_host(&mut evidence, stalls);
-    judge(&evidence)
+fn stalled(spoil: impl Fn(&mut Evidence), stalls: &[Range<u64>]) -> Verdict {
+    sabotaged(|evidence| {
+        spoil(evidence);
+        stall_host(evidence, stalls);
+    })
 }
 
 /// BUSY-FAIL and BUSY-LOOPS. Each case has a stall that explains it, and one at another time or too short.
@@ -79,7 +74,7 @@ fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
         ),
     ];
     for (name, spoil, explaining, other) in cases {
-        let void = judged(spoil, &[explaining]);
+        let void = stalled(spoil, &[explaining]);
         assert_eq!(void.verdict, Ruling::Void, "{name}: {:?}", void.reasons);
         assert!(
             void.reasons[0].starts_with(OVERLOADED),
@@ -87,7 +82,7 @@ fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
             void.reasons
         );
         for stalls in [&[other][..], &[]] {
-            let failed = judged(spoil, stalls);
+            let failed = stalled(spoil, stalls);
             assert_eq!(failed.verdict, Ruling::Fail, "{name}: {:?}", failed.reasons);
             assert_eq!(ignoring_busy_host(&void).unwrap().reasons, failed.reasons);
         }
@@ -97,8 +92,8 @@ fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
 #[test]
 fn a_booting_node_does_not_excuse_the_rest_of_the_run() {
     let unhealthy = |evidence: &mut Evidence| evidence.run.after = Some(vec!["DNS".to_owned()]);
-    assert_eq!(judged(unhealthy, &[20_000..55_000]).verdict, Ruling::Fail);
-    assert_eq!(judged(unhealthy, &[10_000..55_000]).verdict, Ruling::Void);
+    assert_eq!(stalled(unhealthy, &[20_000..55_000]).verdict, Ruling::Fail);
+    assert_eq!(stalled(unhealthy, &[10_000..55_000]).verdict, Ruling::Void);
 }
 
 #[test]
@@ -107,9 +102,9 @@ fn one_unexplained_reason_fails_the_run() {
         slow_read(evidence);
         late_node(evidence);
     };
-    assert_eq!(judged(both, &[4250..4750]).verdict, Ruling::Fail);
+    assert_eq!(stalled(both, &[4250..4750]).verdict, Ruling::Fail);
     assert_eq!(
-        judged(both, &[4250..4750, 32_000..39_000]).verdict,
+        stalled(both, &[4250..4750, 32_000..39_000]).verdict,
         Ruling::Void
     );
 }
@@ -118,20 +113,16 @@ fn one_unexplained_reason_fails_the_run() {
 fn a_stalled_host_explains_neither_lost_data_nor_a_failed_command() {
     let lost = |evidence: &mut Evidence| drop(evidence.history.stored.as_mut().unwrap().remove(0));
     let command = |evidence: &mut Evidence| {
-        evidence.run.during.push(OperationRecord {
-            command: "regent up".to_owned(),
-            status: Some(4),
-            last_line: String::new(),
-        });
+        evidence.run.during.push(exited("regent up", 4, ""));
     };
     for spoil in [lost, command] {
-        assert_eq!(judged(spoil, &[0..55_000]).verdict, Ruling::Fail);
+        assert_eq!(stalled(spoil, &[0..55_000]).verdict, Ruling::Fail);
     }
 }
 
 #[test]
 fn a_run_within_its_budgets_passes_on_a_stalled_host() {
-    assert_eq!(judged(|_| {}, &[0..55_000]).verdict, Ruling::Pass);
+    assert_eq!(stalled(|_| {}, &[0..55_000]).verdict, Ruling::Pass);
 }
 
 /// Evidence of the releases has only the whole run's steal.

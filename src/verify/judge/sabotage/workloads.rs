@@ -1,6 +1,7 @@
 //! Sabotage of the user's workloads: it changes the verdict only where a budget is set.
 
 use crate::evidence::{Evidence, EvidenceError};
+use crate::fixture::Scratch;
 use crate::judge::{ReasonKind, judge};
 use crate::matrix::{Grade, Seen};
 use crate::verdict::Ruling;
@@ -118,8 +119,7 @@ fn a_matrix_grades_workloads_by_when_they_recover() {
 
 #[test]
 fn the_recording_is_stored_and_cannot_be_swapped() {
-    let directory = tempfile::tempdir().unwrap();
-    let directory = camino::Utf8Path::from_path(directory.path()).unwrap();
+    let directory = &Scratch::new();
     let (mut evidence, file) = (
         affected("services: {default/shop: 1s}"),
         directory.join("workloads.jsonl"),

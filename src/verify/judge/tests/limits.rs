@@ -89,8 +89,8 @@ fn five_samples_a_second_are_enough() {
         })
     };
     let enough = at(5);
-    assert_eq!(enough.verdict, Ruling::Pass, "{:?}", enough.reasons);
-    expect(&at(4), Ruling::Void, "the load was too low: 4 requests");
+    assert_passes(&enough);
+    assert_ruling(&at(4), Ruling::Void, "the load was too low: 4 requests");
 }
 
 #[test]
@@ -98,9 +98,7 @@ fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
     // There are 200 samples before the fault.
     let bad = |number: usize| {
         judged(|evidence| {
-            let own = evidence.samples.iter_mut();
-            let own = own.filter(|sample| sample.probe == Probe::NewConnection);
-            for sample in own.take(number) {
+            for sample in requests(evidence, Probe::NewConnection, ..).take(number) {
                 sample.outcome = Outcome::Timeout;
             }
             // A sample that ends exactly at the fault is not in the baseline.
@@ -110,8 +108,8 @@ fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
         })
     };
     let forgiven = bad(4);
-    assert_eq!(forgiven.verdict, Ruling::Pass, "{:?}", forgiven.reasons);
-    expect(
+    assert_passes(&forgiven);
+    assert_ruling(
         &bad(5),
         Ruling::Void,
         "5 of 200 requests (new connections) failed or were slow",
@@ -132,11 +130,10 @@ fn a_watch_that_comes_back_is_measured_by_its_longest_gap() {
             }
         }
     });
-    assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
-    let verdict = judged(|evidence| {
+    assert_passes(&verdict);
+    fails_with("longest gap of the watch: no end", |evidence| {
         let until = silent[0].start;
         let deliveries = &mut evidence.history.deliveries;
         deliveries.retain(|delivery| delivery.at < until);
     });
-    expect(&verdict, Ruling::Fail, "longest gap of the watch: no end");
 }

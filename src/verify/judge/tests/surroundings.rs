@@ -1,34 +1,18 @@
 //! Tests of the reasons that node events produce.
 
 use super::*;
+use crate::fixture::{domain, node, observed};
 use crate::judge::surroundings::interference;
 
 /// The good run with only these events, at milliseconds from the fault.
 fn seen(events: &[(i64, Occurrence)]) -> Evidence {
     let mut evidence = evidence();
     let at = |ms: i64| Moment(FAULT.0.saturating_add_signed(ms * 1000));
-    let seen = events.iter().map(|(ms, what)| Observation {
-        at: at(*ms),
-        blur_ms: 0,
-        what: what.clone(),
-    });
+    let seen = events
+        .iter()
+        .map(|(ms, what)| observed(at(*ms), what.clone()));
     evidence.events = seen.collect();
     evidence
-}
-
-fn domain(node: &str, change: &str, running: bool) -> Occurrence {
-    Occurrence::Domain {
-        node: node.to_owned(),
-        change: change.to_owned(),
-        running,
-    }
-}
-
-fn ready(node: &str, ready: &str) -> Occurrence {
-    Occurrence::Node {
-        node: node.to_owned(),
-        ready: ready.to_owned(),
-    }
 }
 
 #[test]
@@ -63,40 +47,18 @@ fn a_fault_lasts_until_it_is_reverted() {
         assert_eq!(told(kind, &[(ms, what)]), expected, "{case}");
     }
     // Once NotReady, a node without its link must stay NotReady.
-    for (first, second, expected) in [
-        (
-            (10_000, ready("m2", "Unknown")),
-            (25_000, ready("m2", "True")),
-            "25.0 s",
-        ),
-        (
-            (10_000, ready("m2", "Unknown")),
-            (30_000, ready("m2", "True")),
-            "",
-        ),
-        (
-            (10_000, ready("m2", "True")),
-            (25_000, ready("m2", "True")),
-            "",
-        ),
+    for ((ms, name, ready), (ready_ms, ready_name), expected) in [
+        ((10_000, "m2", "Unknown"), (25_000, "m2"), "25.0 s"),
+        ((10_000, "m2", "Unknown"), (30_000, "m2"), ""),
+        ((10_000, "m2", "True"), (25_000, "m2"), ""),
         // NotReady before the fault.
-        (
-            (-1000, ready("m2", "Unknown")),
-            (25_000, ready("m2", "True")),
-            "",
-        ),
+        ((-1000, "m2", "Unknown"), (25_000, "m2"), ""),
         // Another node's condition says nothing of this one's.
-        (
-            (10_000, ready("w2", "Unknown")),
-            (25_000, ready("m2", "True")),
-            "",
-        ),
-        (
-            (10_000, ready("m2", "Unknown")),
-            (25_000, ready("w2", "True")),
-            "",
-        ),
+        ((10_000, "w2", "Unknown"), (25_000, "m2"), ""),
+        ((10_000, "m2", "Unknown"), (25_000, "w2"), ""),
     ] {
+        let first = (ms, node(name, ready));
+        let second = (ready_ms, node(ready_name, "True"));
         let case = format!("{first:?} {second:?}");
         let expected = match expected {
             "" => Vec::new(),
@@ -105,10 +67,7 @@ fn a_fault_lasts_until_it_is_reverted() {
         assert_eq!(told("link-down", &[first, second]), expected, "{case}");
     }
     // A reset node returns by itself.
-    let back = [
-        (12_000, ready("m2", "False")),
-        (20_000, ready("m2", "True")),
-    ];
+    let back = [(12_000, node("m2", "False")), (20_000, node("m2", "True"))];
     assert_eq!(told("reset", &back), [""; 0]);
     assert_eq!(told("power-cut", &back).len(), 1);
 }
@@ -125,7 +84,7 @@ fn several_may_be_hit_at_once() {
         )
     };
     let off = |node, ms| (ms, domain(node, "destroyed", false));
-    let lost = |node, ms| (ms, ready(node, "Unknown"));
+    let lost = |name, ms| (ms, node(name, "Unknown"));
     let both = [
         off("m2", 40),
         off("m3", 45),
@@ -135,7 +94,7 @@ fn several_may_be_hit_at_once() {
     assert_eq!(told(&both), (Vec::new(), Vec::new()));
     let [revived, back] = [
         (12_000, domain("m3", "started", true)),
-        (20_000, ready("m3", "True")),
+        (20_000, node("m3", "True")),
     ];
     let (interfered, _) = told(&[&both[..], &[revived, back]].concat());
     assert_eq!(interfered.len(), 2, "{interfered:?}");
@@ -174,12 +133,12 @@ fn a_change_to_another_node_is_interference() {
 #[test]
 fn a_bystander_is_told_once_with_what_it_became_first() {
     let found = bystanders(&seen(&[
-        (-1, ready("w1", "Unknown")),
-        (0, ready("w2", "Unknown")),
-        (1000, ready("w2", "False")),
-        (2000, ready("m2", "Unknown")),
-        (2500, ready("w3", "False")),
-        (3000, ready("w1", "True")),
+        (-1, node("w1", "Unknown")),
+        (0, node("w2", "Unknown")),
+        (1000, node("w2", "False")),
+        (2000, node("m2", "Unknown")),
+        (2500, node("w3", "False")),
+        (3000, node("w1", "True")),
     ]));
     let told = "w2 was not hit but became NotReady (Ready=Unknown 0.0 s after the fault)";
     assert_eq!(texts(&found), [told]);
@@ -197,17 +156,14 @@ fn a_fault_that_is_left_in_place_is_judged_by_what_was_seen() {
         })
     };
     let verdict = left(|_| {});
-    assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
+    assert_passes(&verdict);
     // The node's return has no budget.
     let mut budgets = verdict.budgets.iter();
     assert!(budgets.all(|check| ![Budget::NodeReady, Budget::NodeServing].contains(&check.budget)));
     let verdict = left(|evidence| {
-        let reads = |sample: &&mut Sample| sample.probe == Probe::Read && sample.start > FAULT;
-        for sample in evidence.samples.iter_mut().filter(reads) {
-            sample.outcome = Outcome::Status(503);
-        }
+        fail_requests(evidence, Probe::Read, FAULT.., Outcome::Status(503));
     });
-    expect(&verdict, Ruling::Fail, "outage of reads: no end");
+    assert_ruling(&verdict, Ruling::Fail, "outage of reads: no end");
 }
 
 #[test]
@@ -226,7 +182,7 @@ fn hitting_every_node_notes_that_pods_were_not_measured() {
     let others = all.run.inside.iter().filter(|node| **node != hit);
     all.run.fault.others = others.cloned().collect();
     let verdict = judge(&all);
-    assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
+    assert_passes(&verdict);
     assert!(verdict.inside.is_empty());
     let weakness = verdict.fault.weakness.unwrap();
     assert!(weakness.contains("with a probe pod was hit"), "{weakness}");
@@ -239,7 +195,7 @@ fn hitting_every_node_notes_that_pods_were_not_measured() {
 /// The matrix grades a run by the kinds of its reasons. Verdicts of release 0.1.0 have only their wording.
 #[test]
 fn reasons_are_classified_by_kind_and_released_ones_by_wording() {
-    let mut evidence = seen(&[(0, ready("w2", "Unknown"))]);
+    let mut evidence = seen(&[(0, node("w2", "Unknown"))]);
     evidence.run.tester.stolen_share = 0.3;
     let mut reworded = judge(&evidence);
     let mut released = serde_json::to_value(&reworded).unwrap();

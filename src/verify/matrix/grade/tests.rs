@@ -1,12 +1,12 @@
 use super::*;
 use crate::evidence::{Evidence, Workload};
-use crate::fixture::{FAULT, HEAL, evidence};
+use crate::fixture::{
+    FAULT, HEAL, evidence, exited, fail_requests, judged, node, observed, pod_requests, time_out,
+};
 use crate::history::How;
 use crate::in_cluster_probes::Dependency;
 use crate::judge::judge;
 use crate::matrix::{DEFAULT, Figures, Matrix, TWINS};
-use crate::observation::{Observation, Occurrence};
-use crate::operation::OperationRecord;
 use crate::report::compare;
 use crate::sample::{Outcome, Probe};
 use crate::summary::headline;
@@ -36,11 +36,7 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
     let noted = |expect: &str, spoil: fn(&mut Evidence)| {
         let mut evidence = evidence();
         evidence.run.tester.stolen_share = 0.15;
-        for sample in &mut evidence.samples {
-            if sample.probe == Probe::Read && FAULT <= sample.start && sample.start < HEAL {
-                sample.outcome = Outcome::Closed;
-            }
-        }
+        fail_requests(&mut evidence, Probe::Read, FAULT..HEAL, Outcome::Closed);
         spoil(&mut evidence);
         let verdict = judge(&evidence);
         assert_eq!(verdict.verdict, Ruling::Void);
@@ -61,9 +57,7 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
 
 /// The grade of a run that fails.
 fn graded(spoil: fn(&mut Evidence)) -> Grade {
-    let mut evidence = evidence();
-    spoil(&mut evidence);
-    let verdict = judge(&evidence);
+    let verdict = judged(spoil);
     assert_eq!(verdict.verdict, Ruling::Fail, "{:?}", verdict.reasons);
     Grade::of(&verdict).unwrap()
 }
@@ -73,14 +67,8 @@ fn graded(spoil: fn(&mut Evidence)) -> Grade {
 fn half_dead_dns_is_an_outage_of_half_the_time() {
     let grade = graded(|evidence| {
         let dead = FAULT..FAULT.after(Duration::from_secs(20));
-        let asked = evidence.inside.iter_mut().filter(|asked| {
-            let dns = asked.of == Dependency::ClusterDns && asked.node.as_str() == "w2";
-            dns && dead.contains(&asked.start)
-        });
-        for asked in asked.step_by(2) {
-            asked.end = asked.start.after(Duration::from_secs(5));
-            "timeout".clone_into(&mut asked.outcome);
-        }
+        let lookups = pod_requests(evidence, Some("w2"), Dependency::ClusterDns, dead);
+        lookups.step_by(2).for_each(time_out);
     });
     assert_eq!(grade, Grade::Outage(Limit::seconds(10)));
 }
@@ -89,24 +77,14 @@ fn half_dead_dns_is_an_outage_of_half_the_time() {
 #[test]
 fn an_outage_until_the_revert_is_graded_returns() {
     let unserved = graded(|evidence| {
-        for sample in &mut evidence.samples {
-            if sample.probe == Probe::Read && FAULT <= sample.start && sample.start < HEAL {
-                sample.outcome = Outcome::Closed;
-            }
-        }
+        fail_requests(evidence, Probe::Read, FAULT..HEAL, Outcome::Closed);
     });
     assert_eq!(unserved, Grade::Returns);
     let suffered = graded(|evidence| {
-        let condition = |seconds, ready: &str| Observation {
-            at: FAULT.after(Duration::from_secs(seconds)),
-            blur_ms: 0,
-            what: Occurrence::Node {
-                node: "w2".to_owned(),
-                ready: ready.to_owned(),
-            },
-        };
-        evidence.events.push(condition(20, "Unknown"));
-        evidence.events.push(condition(35, "True"));
+        for (second, ready) in [(20, "Unknown"), (35, "True")] {
+            let at = FAULT.after(Duration::from_secs(second));
+            evidence.events.push(observed(at, node("w2", ready)));
+        }
     });
     assert!(suffered < Grade::Returns, "{suffered}");
     // A restarted API server cannot resume a watch from an earlier resource version.
@@ -119,12 +97,7 @@ fn an_outage_until_the_revert_is_graded_returns() {
 fn an_in_cluster_outage_until_the_revert_is_graded_returns() {
     let silent = graded(|evidence| {
         let dead = FAULT..HEAL.after(Duration::from_secs(2));
-        for asked in &mut evidence.inside {
-            if asked.of == Dependency::ClusterDns && dead.contains(&asked.start) {
-                asked.end = asked.start.after(Duration::from_secs(5));
-                "timeout".clone_into(&mut asked.outcome);
-            }
-        }
+        pod_requests(evidence, None, Dependency::ClusterDns, dead).for_each(time_out);
     });
     assert_eq!(silent, Grade::Returns);
     let homeless = graded(|evidence| evidence.run.workload = Some(Workload { replicas: 2 }));
@@ -136,16 +109,10 @@ fn an_in_cluster_outage_until_the_revert_is_graded_returns() {
 fn an_endless_outage_after_the_revert_needs_help() {
     let lost = |evidence: &mut Evidence| {
         let from = HEAL.after(Duration::from_secs(5));
-        for sample in &mut evidence.samples {
-            if sample.probe == Probe::NewConnection && sample.start >= from {
-                sample.outcome = Outcome::Connect;
-            }
-        }
+        fail_requests(evidence, Probe::NewConnection, from.., Outcome::Connect);
     };
     assert_eq!(graded(lost), Grade::NeedsHelp);
-    let mut evidence = evidence();
-    lost(&mut evidence);
-    let verdict = judge(&evidence);
+    let verdict = judged(lost);
     let text = headline(&verdict);
     assert!(text.contains("new connections no end"), "{text}");
     let figures = Figures::of(&verdict, Duration::ZERO).unwrap();
@@ -160,11 +127,7 @@ fn an_endless_outage_after_the_revert_needs_help() {
 fn a_command_that_never_succeeds_needs_help() {
     let ended = |statuses: &[i32]| {
         let mut evidence = evidence();
-        let record = |status: &i32| OperationRecord {
-            command: "regent backup".to_owned(),
-            status: Some(*status),
-            last_line: String::new(),
-        };
+        let record = |status: &i32| exited("regent backup", *status, "");
         evidence.run.during = statuses.iter().map(record).collect();
         Grade::of(&judge(&evidence))
     };
@@ -186,11 +149,7 @@ fn built_in_holds_outlast_their_expected_outages() {
 #[test]
 fn a_cell_that_may_have_failed_by_its_hold_says_so() {
     let mut evidence = evidence();
-    for sample in &mut evidence.samples {
-        if sample.probe == Probe::Read && FAULT <= sample.start && sample.start < HEAL {
-            sample.outcome = Outcome::Closed;
-        }
-    }
+    fail_requests(&mut evidence, Probe::Read, FAULT..HEAL, Outcome::Closed);
     let added_to = |evidence: &Evidence, keys: &str| {
         let verdict = judge(evidence);
         let row = format!("- {{faults: [pause], targets: [m2], {keys}}}");
