@@ -23,41 +23,13 @@ const WIDTH: u32 = 1160;
 const HEIGHT: u32 = 600;
 
 /// Reduces the page to one drawing without text, because fonts differ between hosts.
-const BARE: &str = "{
-    const drawing = document.querySelector('#closeup svg');
-    for (const letters of drawing.querySelectorAll('text')) letters.remove();
-    document.body.replaceChildren(drawing);
-    document.body.style = 'margin: 0; padding: 0; max-width: none';
-}";
+const BARE: &str = include_str!("browser/bare.js");
 
 /// Converts a screenshot to the mean colours of its tiles, row by row.
-const COLOURS: &str = "async (png, wide, high) => {
-    const image = new Image();
-    image.src = 'data:image/png;base64,' + png;
-    await image.decode();
-    const canvas = new OffscreenCanvas(image.width, image.height).getContext('2d');
-    canvas.drawImage(image, 0, 0);
-    const lines = [];
-    for (let y = 0; y < image.height; y += high) {
-        const line = [];
-        for (let x = 0; x < image.width; x += wide) {
-            const sums = [0, 0, 0, 0];
-            canvas.getImageData(x, y, wide, high).data.forEach((value, place) => sums[place % 4] += value);
-            line.push(sums.slice(0, 3).map(sum => Math.round(sum / wide / high)).join());
-        }
-        lines.push(line.join(' '));
-    }
-    return lines.join('\\n');
-}";
+const COLOURS: &str = include_str!("browser/colours.js");
 
 /// Lists the elements that are wider than the window and have no scroll container.
-const TOO_WIDE: &str = "{
-    for (const part of document.querySelectorAll('details')) part.open = true;
-    const wide = document.documentElement.clientWidth;
-    [...document.querySelectorAll('body *')]
-        .filter(part => !part.parentElement.closest('.scroll') && part.getBoundingClientRect().right > wide + 1)
-        .map(part => part.outerHTML.slice(0, 100))
-}";
+const TOO_WIDE: &str = include_str!("browser/too-wide.js");
 
 /// Lists the visible probe lanes and the axis labels.
 const SHOWN: &str = "[
