@@ -137,34 +137,34 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
 }
 
 /// Returns a finding for each component: what the loss of a node would mean, and how to fix that.
-pub fn examine(seen: &Seen, now: Timestamp) -> Vec<Finding> {
-    examine_as(seen, now, false)
+pub fn examine(cluster: &Seen, now: Timestamp) -> Vec<Finding> {
+    examine_as(cluster, now, false)
 }
 
 /// Like [`examine`]. If regent manages the cluster already, the advice is to edit `cluster.yaml` and not to adopt it.
-pub fn examine_as(seen: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
+pub fn examine_as(cluster: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
     let parts = [
-        ("control plane", control_plane(seen, is_managed)),
-        ("endpoint", endpoint(seen, is_managed)),
-        ("connections", connections(seen)),
-        ("etcd", etcd(seen)),
-        ("API servers", api_servers(seen)),
-        ("nodes", nodes(seen)),
-        ("DNS", dns(seen)),
-        ("lost workers", lost_workers(seen, is_managed)),
-        ("versions", versions(seen)),
-        ("certificates", keys::certificates(seen, now)),
-        ("uploaded keys", keys::uploaded(seen)),
+        ("control plane", control_plane(cluster, is_managed)),
+        ("endpoint", endpoint(cluster, is_managed)),
+        ("connections", connections(cluster)),
+        ("etcd", etcd(cluster)),
+        ("API servers", api_servers(cluster)),
+        ("nodes", nodes(cluster)),
+        ("DNS", dns(cluster)),
+        ("lost workers", lost_workers(cluster, is_managed)),
+        ("versions", versions(cluster)),
+        ("certificates", keys::certificates(cluster, now)),
+        ("uploaded keys", keys::uploaded(cluster)),
     ];
     parts.map(|(subject, state)| finding(subject, state)).into()
 }
 
-fn control_plane_nodes(seen: &Seen) -> impl Iterator<Item = &NodeStatus> {
-    seen.nodes.iter().filter(|node| node.control_plane)
+fn control_plane_nodes(cluster: &Seen) -> impl Iterator<Item = &NodeStatus> {
+    cluster.nodes.iter().filter(|node| node.control_plane)
 }
 
-fn control_plane(seen: &Seen, is_managed: bool) -> State {
-    let names: Vec<_> = control_plane_nodes(seen)
+fn control_plane(cluster: &Seen, is_managed: bool) -> State {
+    let names: Vec<_> = control_plane_nodes(cluster)
         .map(|node| node.name.as_str())
         .collect();
     match *names {
@@ -198,14 +198,14 @@ fn control_plane(seen: &Seen, is_managed: bool) -> State {
     }
 }
 
-fn endpoint(seen: &Seen, is_managed: bool) -> State {
-    if !seen.by_kubeadm {
+fn endpoint(cluster: &Seen, is_managed: bool) -> State {
+    if !cluster.by_kubeadm {
         return doubtful(
             "kubeadm did not create this cluster, so its control plane endpoint is unknown",
             "check that the server in your kubeconfigs is not the address of a single node",
         );
     }
-    let Some(endpoint) = &seen.endpoint else {
+    let Some(endpoint) = &cluster.endpoint else {
         return missing(
             "`controlPlaneEndpoint` is not set: nodes and clients use a single API server, and kubeadm refuses to join another control-plane node",
             "name a free address for the endpoint in cluster.yaml, and `regent up` adds it in place; manually: set up a \
@@ -218,7 +218,7 @@ fn endpoint(seen: &Seen, is_managed: bool) -> State {
         .map_or(&**endpoint, |(host, _)| host);
     let is_its_own =
         |node: &&NodeStatus| node.name == host || node.address.as_deref() == Some(host);
-    match control_plane_nodes(seen).find(is_its_own) {
+    match control_plane_nodes(cluster).find(is_its_own) {
         Some(node) => missing(
             format!(
                 "{endpoint} is {}'s own address: if that node fails, clients cannot reach the other API servers",
@@ -239,12 +239,12 @@ fn endpoint(seen: &Seen, is_managed: bool) -> State {
 }
 
 /// Checks that the load balancer uses every API server, and no dead one.
-fn connections(seen: &Seen) -> State {
+fn connections(cluster: &Seen) -> State {
     let mut answered: BTreeMap<&[u8], usize> = BTreeMap::new();
-    for certificate in seen.shown.iter().flatten() {
+    for certificate in cluster.shown.iter().flatten() {
         *answered.entry(certificate).or_default() += 1;
     }
-    let (all, servers) = (seen.shown.len(), seen.serving.len());
+    let (all, servers) = (cluster.shown.len(), cluster.serving.len());
     let lost = all - answered.values().sum::<usize>();
     let each: Vec<_> = answered.values().map(usize::to_string).collect();
     match each.len() {
@@ -263,10 +263,10 @@ fn connections(seen: &Seen) -> State {
     }
 }
 
-fn etcd(seen: &Seen) -> State {
+fn etcd(cluster: &Seen) -> State {
     let external = "--etcd-servers=https://127.0.0.1";
-    if seen.members.is_empty() {
-        return match seen.flags.iter().any(|flag| flag.starts_with(external)) {
+    if cluster.members.is_empty() {
+        return match cluster.flags.iter().any(|flag| flag.starts_with(external)) {
             true => missing(
                 "no etcd pod exists",
                 "run `kubectl get pods -n kube-system` to see why",
@@ -274,14 +274,14 @@ fn etcd(seen: &Seen) -> State {
             false => fine("external, so it cannot be checked through the API"),
         };
     }
-    let unready = seen.members.iter().filter(|member| !member.ready);
+    let unready = cluster.members.iter().filter(|member| !member.ready);
     let unready: Vec<_> = unready.map(|member| member.name.as_str()).collect();
-    let (all, needed) = (seen.members.len(), seen.members.len() / 2 + 1);
+    let (all, needed) = (cluster.members.len(), cluster.members.len() / 2 + 1);
     let ready = all - unready.len();
-    if let Some(left) = seen.left.as_ref().filter(|left| !left.is_empty()) {
+    if let Some(left) = cluster.left.as_ref().filter(|left| !left.is_empty()) {
         return left::count(left, all, ready);
     }
-    let unless = match seen.left {
+    let unless = match cluster.left {
         Some(_) => "",
         None => {
             ", unless etcd still lists a member that has no pod (not checked: run `etcdctl member list`)"
@@ -314,27 +314,27 @@ fn etcd(seen: &Seen) -> State {
     }
 }
 
-fn api_servers(seen: &Seen) -> State {
-    let absent = control_plane_nodes(seen).filter(|node| !seen.serving.contains(&node.name));
+fn api_servers(cluster: &Seen) -> State {
+    let absent = control_plane_nodes(cluster).filter(|node| !cluster.serving.contains(&node.name));
     let absent: Vec<_> = absent.map(|node| node.name.as_str()).collect();
     match absent.is_empty() {
-        true => fine(format!("{} serving", seen.serving.len())),
+        true => fine(format!("{} serving", cluster.serving.len())),
         false => missing(
             format!(
                 "{} is not serving; API servers left: {}",
                 absent.join(", "),
-                seen.serving.len()
+                cluster.serving.len()
             ),
             "run `kubectl get pods -n kube-system -l component=kube-apiserver` to see why",
         ),
     }
 }
 
-fn nodes(seen: &Seen) -> State {
-    let away = seen.nodes.iter().filter(|node| !node.ready);
+fn nodes(cluster: &Seen) -> State {
+    let away = cluster.nodes.iter().filter(|node| !node.ready);
     let away: Vec<_> = away.map(|node| node.name.as_str()).collect();
     match away.is_empty() {
-        true => fine(format!("{} are Ready", seen.nodes.len())),
+        true => fine(format!("{} are Ready", cluster.nodes.len())),
         false => missing(
             format!("{} is not Ready", away.join(", ")),
             "run `kubectl describe node` to see why",
@@ -343,8 +343,8 @@ fn nodes(seen: &Seen) -> State {
 }
 
 /// A flag's value in seconds.
-fn seconds(seen: &Seen, flag: &str) -> Option<i64> {
-    let mut flags = seen.flags.iter();
+fn seconds(cluster: &Seen, flag: &str) -> Option<i64> {
+    let mut flags = cluster.flags.iter();
     let value = flags.find_map(|word| word.strip_prefix(flag)?.strip_prefix('='))?;
     let parsed = value.parse().ok();
     parsed.or_else(|| Some(value.parse::<SignedDuration>().ok()?.as_secs()))
@@ -352,13 +352,13 @@ fn seconds(seen: &Seen, flag: &str) -> Option<i64> {
 
 /// The seconds until a lost node's pods are evicted: the grace period plus the toleration. Missing flags have
 /// Kubernetes' defaults.
-fn eviction_seconds(seen: &Seen) -> i64 {
-    seconds(seen, "--node-monitor-grace-period").unwrap_or(50)
-        + seconds(seen, "--default-unreachable-toleration-seconds").unwrap_or(300)
+fn eviction_seconds(cluster: &Seen) -> i64 {
+    seconds(cluster, "--node-monitor-grace-period").unwrap_or(50)
+        + seconds(cluster, "--default-unreachable-toleration-seconds").unwrap_or(300)
 }
 
-fn dns(seen: &Seen) -> State {
-    let ready = seen.dns.iter().filter(|pod| pod.ready);
+fn dns(cluster: &Seen) -> State {
+    let ready = cluster.dns.iter().filter(|pod| pod.ready);
     let on: BTreeSet<_> = ready.filter_map(|pod| pod.node.as_deref()).collect();
     let mut on = on.into_iter();
     match (on.next(), on.next()) {
@@ -366,10 +366,10 @@ fn dns(seen: &Seen) -> State {
             "no CoreDNS pod is ready: pods cannot resolve names",
             "run `kubectl get pods -n kube-system -l k8s-app=kube-dns` to see why",
         ),
-        (Some(only), None) if seen.nodes.len() > 1 => missing(
+        (Some(only), None) if cluster.nodes.len() > 1 => missing(
             format!(
                 "every CoreDNS pod is on {only}: if that node fails, DNS is down for {} s",
-                eviction_seconds(seen)
+                eviction_seconds(cluster)
             ),
             "`regent up` spreads them when a control-plane node joins (step `settle`), if there are several replicas that may \
              run on any node; manually: run `kubectl rollout restart deployment coredns -n kube-system`, and add a pod \
@@ -383,8 +383,8 @@ fn dns(seen: &Seen) -> State {
 /// The longest acceptable time until pods are rescheduled, in seconds.
 const MAX_RESCHEDULE_SECONDS: i64 = 120;
 
-fn lost_workers(seen: &Seen, is_managed: bool) -> State {
-    let missed = eviction_seconds(seen);
+fn lost_workers(cluster: &Seen, is_managed: bool) -> State {
+    let missed = eviction_seconds(cluster);
     let what = format!("pods of a failed worker are rescheduled after {missed} s");
     match missed > MAX_RESCHEDULE_SECONDS {
         true => doubtful(
@@ -402,8 +402,8 @@ fn lost_workers(seen: &Seen, is_managed: bool) -> State {
     }
 }
 
-fn versions(seen: &Seen) -> State {
-    let versions: BTreeSet<_> = seen
+fn versions(cluster: &Seen) -> State {
+    let versions: BTreeSet<_> = cluster
         .nodes
         .iter()
         .map(|node| node.kubelet.as_str())

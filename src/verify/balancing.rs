@@ -89,7 +89,7 @@ mod tests {
     use crate::sample::{Outcome, Probe};
 
     /// Describes the good run (a 30 s fault) if one in `one_of` new connections fails for `seconds`.
-    fn said(one_of: usize, seconds: u64, stills_api_server: bool) -> Option<String> {
+    fn described(one_of: usize, seconds: u64, stills_api_server: bool) -> Option<String> {
         let mut evidence = evidence();
         evidence.run.fault.stills_api_server = stills_api_server;
         let versions = &mut evidence.run.subject.versions;
@@ -119,10 +119,10 @@ mod tests {
             (6, false, " s after the fault"),
             (30, false, "failed or were slow"),
         ] {
-            let said = said(3, seconds, stills).unwrap();
-            assert!(said.ends_with(end), "{said}");
+            let text = described(3, seconds, stills).unwrap();
+            assert!(text.ends_with(end), "{text}");
         }
-        assert!(said(3, 6, true).unwrap().contains(", until 5."));
-        assert_eq!(said(1, 29, true), None, "no API server was left");
+        assert!(described(3, 6, true).unwrap().contains(", until 5."));
+        assert_eq!(described(1, 29, true), None, "no API server was left");
     }
 }

@@ -311,13 +311,13 @@ pub fn compared_with_checks(
         _ => "worse than the baseline:\n".to_owned(),
     };
     for one in worse {
-        let told = |ms: Option<f64>| ms.map_or(one.figure.endless().to_owned(), seconds);
+        let shown = |ms: Option<f64>| ms.map_or(one.figure.endless().to_owned(), seconds);
         let _ = writeln!(
             text,
             "  {}: {} → {} (medians; by chance once in {:.0} comparisons)",
             one.figure.title(),
-            told(one.before_ms),
-            told(one.now_ms),
+            shown(one.before_ms),
+            shown(one.now_ms),
             1.0 / one.chance,
         );
     }
@@ -353,8 +353,8 @@ fn chance(before: &[f64], now: &[f64]) -> f64 {
     // The longest has rank 0. Ties share the last of their ranks.
     let place = |figure: &f64| all.iter().filter(|other| *other >= figure).count() - 1;
     let places: Vec<usize> = all.iter().map(place).collect();
-    let seen = places[before.len()..].iter().sum();
-    ways_up_to(&places, now.len(), seen) * chance_of_all_worse(before.len(), now.len())
+    let observed = places[before.len()..].iter().sum();
+    ways_up_to(&places, now.len(), observed) * chance_of_all_worse(before.len(), now.len())
 }
 
 /// The p-value if each of `now` runs is longer than each of `before` runs: one over the binomial coefficient.

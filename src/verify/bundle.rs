@@ -58,10 +58,10 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
     }
     let view = etcd.view().await;
     let members = view.members.iter().map(|(node, status)| {
-        let said = status
+        let state = status
             .as_ref()
             .map(|status| (status.leader, status.term, status.id));
-        (node.to_string(), said)
+        (node.to_string(), state)
     });
     let members: std::collections::BTreeMap<_, _> = members.collect();
     write_file(&bundle, "etcd.json", &pretty(&members))

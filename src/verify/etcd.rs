@@ -63,10 +63,13 @@ impl Etcd {
 
     /// Returns the status of every member.
     pub(super) async fn view(&self) -> View {
-        let asked = self.addresses.keys();
-        let asked = asked.map(|node| async { (node.clone(), self.status(node).await) });
+        let members = self.addresses.keys();
+        let requests = members.map(|node| async { (node.clone(), self.status(node).await) });
         View {
-            members: futures::future::join_all(asked).await.into_iter().collect(),
+            members: futures::future::join_all(requests)
+                .await
+                .into_iter()
+                .collect(),
         }
     }
 
@@ -82,17 +85,17 @@ impl Etcd {
     /// member that responded `last`, or else all members.
     pub(super) async fn voters(&self, last: &mut Option<NodeName>) -> Option<Vec<String>> {
         let only = last.take();
-        let asked = self
+        let members = self
             .addresses
             .iter()
             .filter(|(node, _)| only.as_ref().is_none_or(|only| only == *node));
-        let asked: Vec<_> = asked
+        let requests: Vec<_> = members
             .map(|(node, at)| {
                 let list = self.client.members(*at, Consistency::Linearizable);
                 Box::pin(async move { list.await.map(|list| (node, list)) })
             })
             .collect();
-        let ((node, list), _) = select_ok(asked).await.ok()?;
+        let ((node, list), _) = select_ok(requests).await.ok()?;
         *last = Some(node.clone());
         let voters = list.members.into_iter().filter(|member| !member.learner);
         let mut names: Vec<_> = voters.map(|member| member.name).collect();
@@ -127,9 +130,9 @@ mod tests {
     use super::*;
 
     /// The ID, leader and term that a member reports.
-    type Said = Option<(u64, u64, u64)>;
+    type Reported = Option<(u64, u64, u64)>;
 
-    fn view(members: &[(&str, Said)]) -> View {
+    fn view(members: &[(&str, Reported)]) -> View {
         let status = |(id, leader, term)| MemberStatus {
             id,
             leader,
@@ -138,7 +141,7 @@ mod tests {
         };
         let members = members
             .iter()
-            .map(|(node, said)| (node.parse().unwrap(), said.map(status)));
+            .map(|(node, reported)| (node.parse().unwrap(), reported.map(status)));
         View {
             members: members.collect(),
         }

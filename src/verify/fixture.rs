@@ -76,7 +76,7 @@ pub(super) fn stall_host(evidence: &mut Evidence, stalls: &[Range<u64>]) {
 /// The requests of the pods on nodes that are not hit, ten per second. A third of those to the API go to the dead
 /// server until its lease expires. A fifth of those to pods go to the dead node until it is NotReady.
 fn inside() -> Vec<Question> {
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for turn in 0..END.0 / (100 * MS) {
         let start = Moment(turn * 100 * MS);
         let after = i64::try_from(start.0).unwrap() - i64::try_from(FAULT.0).unwrap();
@@ -95,7 +95,7 @@ fn inside() -> Vec<Question> {
                     true => (5 * S, "timeout"),
                     false => (2 * MS, "good"),
                 };
-                asked.push(Question {
+                requests.push(Question {
                     node: node.parse().unwrap(),
                     of,
                     start,
@@ -105,7 +105,7 @@ fn inside() -> Vec<Question> {
             }
         }
     }
-    asked
+    requests
 }
 
 fn run() -> RunRecord {

@@ -122,13 +122,13 @@ fn questions(log: &str, node: &NodeName, clock: &Clock, ahead_us: i64) -> Vec<Qu
 
 /// Whether every request that started before `end` has been logged. Pods send one `every` interval without waiting for
 /// earlier ones, so a hanging request leaves a gap in the log until it times out.
-pub(super) fn all_logged(asked: &[Question], end: Moment, every: Duration) -> bool {
+pub(super) fn all_logged(requests: &[Question], end: Moment, every: Duration) -> bool {
     let mut lanes: BTreeMap<(&NodeName, Dependency), Vec<Moment>> = BTreeMap::new();
-    for asked in asked {
-        let lane = lanes.entry((&asked.node, asked.of)).or_default();
-        let recent = end.since(asked.start) <= GIVEN_UP + 2 * every;
-        if recent && asked.start.since(end) <= 2 * every {
-            lane.push(asked.start);
+    for request in requests {
+        let lane = lanes.entry((&request.node, request.of)).or_default();
+        let recent = end.since(request.start) <= GIVEN_UP + 2 * every;
+        if recent && request.start.since(end) <= 2 * every {
+            lane.push(request.start);
         }
     }
     lanes.into_values().all(|mut begun| {
@@ -168,7 +168,7 @@ mod tests {
         let found = questions(&log, &node, &clock, 500_000);
         let ends: Vec<_> = found
             .iter()
-            .map(|asked| (asked.of, asked.start.0, asked.end.0, asked.good()))
+            .map(|request| (request.of, request.start.0, request.end.0, request.good()))
             .collect();
         assert_eq!(
             ends,
@@ -183,20 +183,20 @@ mod tests {
     #[test]
     fn a_question_that_hangs_leaves_a_gap() {
         let (end, every) = (Moment(60_000_000), Duration::from_millis(100));
-        let told = |hangs: Option<u64>| {
-            let told = (0..603).filter(|turn| Some(*turn) != hangs);
-            let asked = told.map(|turn| Question {
+        let is_complete = |hangs: Option<u64>| {
+            let turns = (0..603).filter(|turn| Some(*turn) != hangs);
+            let requests = turns.map(|turn| Question {
                 node: "w1".parse().unwrap(),
                 of: Dependency::ClusterDns,
                 start: Moment(turn * 100_000 + turn % 7 * 5_000),
                 end: Moment(turn * 100_000 + 40_000),
                 outcome: "good".to_owned(),
             });
-            all_logged(&asked.collect::<Vec<_>>(), end, every)
+            all_logged(&requests.collect::<Vec<_>>(), end, every)
         };
-        assert!(told(None));
-        assert!(!told(Some(598)) && !told(Some(551)));
+        assert!(is_complete(None));
+        assert!(!is_complete(Some(598)) && !is_complete(Some(551)));
         // This request would have timed out long ago, so the pod must have skipped it.
-        assert!(told(Some(500)));
+        assert!(is_complete(Some(500)));
     }
 }

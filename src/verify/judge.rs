@@ -179,11 +179,11 @@ pub(super) fn went_through(
     phases: Phases,
 ) -> BTreeMap<Probe, (ProbeReport, Option<Duration>)> {
     let lanes = lanes(samples, history, phases.end).into_iter();
-    let seen = lanes.map(|(probe, samples)| {
+    let reports = lanes.map(|(probe, samples)| {
         let view = View::new(probe, &samples, phases, true);
         (probe, (view.report(), view.cost()))
     });
-    seen.collect()
+    reports.collect()
 }
 
 fn budget_checks(

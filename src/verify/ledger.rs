@@ -232,10 +232,10 @@ pub fn watch(history: &History) -> WatchReport {
     for watch in watches(history) {
         let own = history.deliveries.iter().filter(|one| one.watch == watch);
         let ends_early = history.stored.is_none() && is_cut_off(history, watch);
-        let seen = delivered(own, &writes, &stored, ends_early, &mut report);
+        let names = delivered(own, &writes, &stored, ends_early, &mut report);
         everywhere = Some(match everywhere {
-            Some(all) => all.intersection(&seen).copied().collect(),
-            None => seen,
+            Some(all) => all.intersection(&names).copied().collect(),
+            None => names,
         });
     }
     report.delivered = everywhere.map_or(0, |all| all.len() as u64);
@@ -278,7 +278,7 @@ fn delivered<'a>(
     ends_early: bool,
     report: &mut WatchReport,
 ) -> BTreeSet<&'a str> {
-    let mut seen: BTreeSet<&str> = BTreeSet::new();
+    let mut names: BTreeSet<&str> = BTreeSet::new();
     let mut highest = 0;
     let newest = stored.values().max();
     for delivery in deliveries {
@@ -287,7 +287,7 @@ fn delivered<'a>(
         };
         let name = || delivery.name.clone();
         report.relisted += u64::from(delivery.how == How::Relisted);
-        if !seen.insert(&delivery.name) {
+        if !names.insert(&delivery.name) {
             report.duplicated.push(name());
         } else if delivery.how == How::Added && delivery.version <= highest {
             report.disordered.push(name());
@@ -316,9 +316,9 @@ fn delivered<'a>(
     };
     let missed = writes
         .values()
-        .filter(|write| due(write) && !seen.contains(write.name.as_str()));
+        .filter(|write| due(write) && !names.contains(write.name.as_str()));
     report.missed.extend(missed.map(|write| write.name.clone()));
-    seen
+    names
 }
 
 /// Whether an event matches its write. `kept` is the stored resource version.

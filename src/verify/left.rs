@@ -71,7 +71,7 @@ pub(super) async fn boots(site: &Site) -> Boots {
     if Capabilities::of(&site.plan).broadcasts_events {
         return Boots::new();
     }
-    let asked = site.plan.nodes.iter().map(|planned| async move {
+    let queries = site.plan.nodes.iter().map(|planned| async move {
         let boot = match site.node(&planned.name) {
             Some(node) => node
                 .script(BOOT_ID)
@@ -83,7 +83,7 @@ pub(super) async fn boots(site: &Site) -> Boots {
         };
         (planned.name.clone(), boot)
     });
-    join_all(asked).await.into_iter().collect()
+    join_all(queries).await.into_iter().collect()
 }
 
 /// The nodes that were added, removed or recreated, and whether each is still planned. A missing answer shows nothing.

@@ -355,9 +355,9 @@ mod tests {
         assert_eq!(Some(received.as_str()), callers.map(str::trim));
     }
 
-    /// The same with a strict umask. It runs in another process, so that the other tests are not affected.
+    /// UMASK. The same with a strict umask. It runs in another process, so that the other tests are not affected.
     #[test]
-    fn case_umask_of_a_command() {
+    fn a_command_keeps_a_strict_umask() {
         let test = "operation::tests::a_command_has_the_caller_s_umask";
         crate::fixture::passes_in_shell("umask 077", test);
     }

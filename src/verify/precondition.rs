@@ -99,33 +99,34 @@ mod tests {
     /// Feeds in these check results. Returns what still fails at the end, and the warnings.
     async fn waited(results: &[&[&str]], timeout: Duration) -> (Vec<String>, Vec<String>) {
         let turn = Cell::new(0);
-        let said = RefCell::new(Vec::new());
+        let warnings = RefCell::new(Vec::new());
         let observe = || {
             let found = results[turn.get().min(results.len() - 1)];
             turn.set(turn.get() + 1);
             async { (found.iter().map(ToString::to_string).collect(), Vec::new()) }
         };
-        let warn = |missing: &[String]| said.borrow_mut().push(missing.join("; "));
+        let warn = |missing: &[String]| warnings.borrow_mut().push(missing.join("; "));
         let pause = Duration::from_millis(2);
         let missing = until_nothing_is_missing(observe, warn, timeout, pause).await;
-        (missing, said.into_inner())
+        (missing, warnings.into_inner())
     }
 
+    /// TIMES
     #[tokio::test]
-    async fn case_times() {
+    async fn a_run_waits_until_the_cluster_is_healthy() {
         let (long, short) = (Duration::from_secs(60), Duration::from_secs(1));
         let moving = "DNS: coredns 1 of 2";
         // A healthy cluster causes no wait and no warning.
         assert_eq!(waited(&[&[]], long).await, (vec![], vec![]));
         // The previous fault's pods are still moving: wait, and warn once.
-        let (missing, said) = waited(&[&[moving], &[moving], &[moving], &[]], long).await;
+        let (missing, warnings) = waited(&[&[moving], &[moving], &[moving], &[]], long).await;
         assert!(missing.is_empty());
-        assert_eq!(said, [moving]);
+        assert_eq!(warnings, [moving]);
         // After the timeout, the failing checks are returned.
-        let (missing, said) =
+        let (missing, warnings) =
             waited(&[&[moving, "nodes: w1 is not Ready"], &[moving]], short).await;
         assert_eq!(missing, [moving]);
-        assert_eq!(said.len(), 2);
+        assert_eq!(warnings.len(), 2);
     }
 
     /// Both make a run void, but only a failing check can recover by itself.
@@ -136,11 +137,11 @@ mod tests {
             missing: missing.map(str::to_owned),
         };
         let checks = vec![check("etcd", None), check("DNS", Some("coredns 1 of 2"))];
-        let told = missing((checks, vec!["lb1".parse().unwrap()]));
+        let problems = missing((checks, vec!["lb1".parse().unwrap()]));
         let files = "generated files on lb1 were modified: run `regent up` to restore them";
-        assert_eq!(told.0, ["DNS: coredns 1 of 2"]);
-        assert_eq!(told.1, [files]);
-        let observe = || async { (Vec::new(), told.1.clone()) };
+        assert_eq!(problems.0, ["DNS: coredns 1 of 2"]);
+        assert_eq!(problems.1, [files]);
+        let observe = || async { (Vec::new(), problems.1.clone()) };
         let long = Duration::from_secs(60);
         assert_eq!(
             until_nothing_is_missing(observe, |_| {}, long, long).await,

@@ -231,7 +231,7 @@ mod tests {
     use crate::summary;
 
     /// Evaluates the good run as [`probe`] would.
-    fn seen(change: impl FnOnce(&mut Evidence), budget: u64) -> Probed {
+    fn probed(change: impl FnOnce(&mut Evidence), budget: u64) -> Probed {
         let mut evidence = changed(change);
         let stored = evidence.history.stored.take();
         let recording = Recording {
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn what_clients_went_through_is_held_against_a_budget() {
-        let well = seen(|_| {}, 5000);
+        let well = probed(|_| {}, 5000);
         assert_eq!(well.reasons, [""; 0]);
         assert_eq!(well.outages_ms[&Probe::ReusedConnection], Some(0.0));
         let reads = well.outages_ms[&Probe::Read].unwrap();
@@ -257,16 +257,16 @@ mod tests {
             "outage of writes: 1.25 s, the budget is 0.5 s",
             "longest gap of the watch: 1.25 s, the budget is 0.5 s",
         ];
-        assert_eq!(seen(|_| {}, 500).reasons, missed);
+        assert_eq!(probed(|_| {}, 500).reasons, missed);
         // A lost write is a reason under any budget.
         let lose =
             |evidence: &mut Evidence| drop(evidence.history.stored.as_mut().unwrap().remove(7));
-        let lost = seen(lose, 5000).reasons;
+        let lost = probed(lose, 5000).reasons;
         assert!(
             lost[0].starts_with("acknowledged writes lost: 1"),
             "{lost:?}"
         );
-        let unread = seen(|evidence| evidence.history.stored = None, 5000);
+        let unread = probed(|evidence| evidence.history.stored = None, 5000);
         let text = summary::went_through(&unread);
         assert!(text.contains("losses not checked"), "{text}");
         let unread = unread.reasons;
@@ -277,7 +277,7 @@ mod tests {
     /// Every other read fails for ten seconds, so no gap between good reads is long.
     #[test]
     fn an_outage_has_the_same_length_in_text_and_json() {
-        let partly = seen(
+        let partly = probed(
             |evidence| {
                 let dead = HEAL..HEAL.after(Duration::from_secs(10));
                 for read in requests(evidence, Probe::Read, dead).step_by(2) {
@@ -290,7 +290,7 @@ mod tests {
         assert!(ms > 9000.0, "{ms}");
         let text = summary::went_through(&partly);
         let reads = text.lines().find(|line| line.starts_with("  reads"));
-        let told = format!(" {:.2} s ", ms / 1e3);
-        assert!(reads.unwrap().contains(&told), "{told}: {text}");
+        let expected = format!(" {:.2} s ", ms / 1e3);
+        assert!(reads.unwrap().contains(&expected), "{expected}: {text}");
     }
 }

@@ -38,7 +38,7 @@ pub struct Recovery {
 
 impl Recovery {
     /// Returns the name and time of each observed event. The names are also values in a series' JSON.
-    pub(super) fn seen(&self) -> impl Iterator<Item = (&'static str, f64)> {
+    pub(super) fn observed(&self) -> impl Iterator<Item = (&'static str, f64)> {
         let times = [
             ("load balancer took it out", self.server_down_ms),
             ("endpoint's address taken over", self.endpoint_ms),
@@ -50,8 +50,8 @@ impl Recovery {
             ("node Ready again after its start", self.node_ready_ms),
             ("node serves again after its start", self.node_serving_ms),
         ];
-        let seen = times.into_iter();
-        seen.filter_map(|(what, ms)| Some((what, ms?)))
+        let observed = times.into_iter();
+        observed.filter_map(|(what, ms)| Some((what, ms?)))
     }
 }
 

@@ -80,10 +80,10 @@ pub fn registers(history: &History) -> RegistersReport {
 /// Searches for a linearization. An indeterminate call may have had no effect, so an order without some of them is
 /// valid for all calls. Trying those subsets first is far cheaper.
 fn order(own: &[Call]) -> Finding {
-    let seen = without_unseen(own);
+    let observed = without_unseen(own);
     let is_kept = |call: &&Call| !is_open(call) || call.ask != Ask::Delete;
-    let fewest: Vec<Call> = seen.iter().filter(is_kept).cloned().collect();
-    let mut parts = vec![fewest.as_slice(), seen.as_slice(), own];
+    let fewest: Vec<Call> = observed.iter().filter(is_kept).cloned().collect();
+    let mut parts = vec![fewest.as_slice(), observed.as_slice(), own];
     // Each set contains the previous one, so sets of equal length are equal.
     parts.dedup_by_key(|calls| calls.len());
     let mut found = Finding::Undecided;
@@ -109,7 +109,7 @@ fn count_open(calls: &[Call]) -> u64 {
 
 /// Drops indeterminate calls whose value no client saw; they may have had no effect.
 fn without_unseen(calls: &[Call]) -> Vec<Call> {
-    let seen = calls.iter().flat_map(|call| {
+    let observed = calls.iter().flat_map(|call| {
         let held = match call.answer {
             Answer::Holds(value) => Some(value),
             _ => None,
@@ -120,10 +120,12 @@ fn without_unseen(calls: &[Call]) -> Vec<Call> {
         };
         [held, from]
     });
-    let seen: BTreeSet<u64> = seen.flatten().collect();
+    let observed: BTreeSet<u64> = observed.flatten().collect();
     let counts = |call: &&Call| match (&call.answer, call.ask) {
-        (Answer::Indeterminate(_), Ask::Create(value) | Ask::Write(value)) => seen.contains(&value),
-        (Answer::Indeterminate(_), Ask::Swap { to, .. }) => seen.contains(&to),
+        (Answer::Indeterminate(_), Ask::Create(value) | Ask::Write(value)) => {
+            observed.contains(&value)
+        }
+        (Answer::Indeterminate(_), Ask::Swap { to, .. }) => observed.contains(&to),
         _ => true,
     };
     calls.iter().filter(counts).cloned().collect()
@@ -278,7 +280,7 @@ fn contradicts(calls: &[Call], anywhere: bool, left: &Cell<u64>) -> bool {
 }
 
 fn values(call: &Call) -> Vec<u64> {
-    let asked = match call.ask {
+    let requested = match call.ask {
         Ask::Read | Ask::Delete => Vec::new(),
         Ask::Create(value) | Ask::Write(value) => vec![value],
         Ask::Swap { from, to } => vec![from, to],
@@ -287,7 +289,7 @@ fn values(call: &Call) -> Vec<u64> {
         Answer::Holds(value) => Some(value),
         _ => None,
     };
-    asked.into_iter().chain(answered).collect()
+    requested.into_iter().chain(answered).collect()
 }
 
 #[cfg(test)]

@@ -141,9 +141,9 @@ pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     let workloads = verdict.workloads.iter();
     let workloads = workloads.filter(|it| it.watched.services > 0);
     found.extend(workloads.map(|it| (SERVICES.to_owned(), it.longest_outage_ms())));
-    let seen = verdict.recovery.seen();
-    let seen = seen.map(|(what, ms)| (what.to_owned(), Some(ms)));
-    found.extend(seen);
+    let observed = verdict.recovery.observed();
+    let observed = observed.map(|(what, ms)| (what.to_owned(), Some(ms)));
+    found.extend(observed);
     found.extend(super::client_go::figures(verdict));
     found
 }
@@ -246,8 +246,9 @@ mod tests {
         figures.find(|f| f.what == "writes: outage").unwrap()
     }
 
+    /// TIMES
     #[test]
-    fn case_times_sums_up_every_run() {
+    fn a_series_sums_up_every_run() {
         let found = series(&[run(1300.0), run(1100.0), run(1800.0)]);
         assert_eq!((found.runs, found.passed, found.void), (3, 3, 0));
         let outage = writes(&found);
@@ -316,8 +317,8 @@ mod tests {
             (vec![lost], 9, false),
         ] {
             let all = [failed.clone(), vec![run(1.0); passed]].concat();
-            let told = format!("{} and {passed}: {:?}", failed.len(), failed[0].budgets[0]);
-            assert_eq!(is_bearable(&all), bearable, "{told}");
+            let case = format!("{} and {passed}: {:?}", failed.len(), failed[0].budgets[0]);
+            assert_eq!(is_bearable(&all), bearable, "{case}");
         }
     }
 

@@ -337,15 +337,15 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         )
     }));
     lines.extend(verdict.balancing.map(|led| led.to_string()));
-    let seen = recovery.seen();
-    let seen: Vec<_> = seen
+    let observed = recovery.observed();
+    let observed: Vec<_> = observed
         .map(|(what, ms)| match verdict.recovery_resolution_ms(ms) {
             None => format!("{what} {}", seconds(ms)),
             known => format!("{what} {} (resolution {})", seconds(ms), resolution(known)),
         })
         .collect();
-    if !seen.is_empty() {
-        lines.push(format!("cluster: {}", seen.join(", ")));
+    if !observed.is_empty() {
+        lines.push(format!("cluster: {}", observed.join(", ")));
     }
     let tester = &verdict.tester;
     let busy = tester.busy_share.map_or_else(String::new, |busy| {

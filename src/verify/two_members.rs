@@ -29,13 +29,13 @@ pub(super) fn two_members(
     phases: Phases,
 ) -> Option<TwoMembers> {
     let from = phases.fault?;
-    let seen = events.iter().filter_map(|event| match &event.what {
+    let counts = events.iter().filter_map(|event| match &event.what {
         Occurrence::Voters { nodes } => Some((event.at, nodes.len())),
         _ => None,
     });
-    let seen: Vec<(Moment, usize)> = seen.collect();
-    let ends = seen.iter().skip(1).map(|(at, _)| *at).chain([phases.end]);
-    let stretches = seen.iter().zip(ends).map(|((at, voters), to)| {
+    let counts: Vec<(Moment, usize)> = counts.collect();
+    let ends = counts.iter().skip(1).map(|(at, _)| *at).chain([phases.end]);
+    let stretches = counts.iter().zip(ends).map(|((at, voters), to)| {
         let from = from.max(*at);
         (Window { from, to }, *voters)
     });
@@ -62,7 +62,7 @@ mod tests {
     use crate::judge::judge;
 
     /// The good run, with these numbers of voting members at these seconds after the fault.
-    fn seen(voters: &[(i64, usize)]) -> Option<TwoMembers> {
+    fn measured(voters: &[(i64, usize)]) -> Option<TwoMembers> {
         let mut evidence = evidence();
         for (second, count) in voters {
             let at = FAULT.0.checked_add_signed(second * 1_000_000).unwrap();
@@ -78,22 +78,22 @@ mod tests {
 
     #[test]
     fn only_a_membership_change_counts() {
-        assert_eq!(seen(&[]), None);
-        assert_eq!(seen(&[(-5, 3)]), None);
-        assert_eq!(seen(&[(-5, 2)]), None);
+        assert_eq!(measured(&[]), None);
+        assert_eq!(measured(&[(-5, 3)]), None);
+        assert_eq!(measured(&[(-5, 2)]), None);
         // Changes before the fault do not count.
-        assert_eq!(seen(&[(-9, 2), (-5, 3)]), None);
-        let there = seen(&[(-5, 1), (10, 2), (22, 3)]).unwrap();
+        assert_eq!(measured(&[(-9, 2), (-5, 3)]), None);
+        let there = measured(&[(-5, 1), (10, 2), (22, 3)]).unwrap();
         assert!((there.length_ms - 12_000.0).abs() < 1e-9, "{there:?}");
-        let back = seen(&[(-5, 1), (10, 2), (12, 3), (14, 2), (15, 1)]).unwrap();
+        let back = measured(&[(-5, 1), (10, 2), (12, 3), (14, 2), (15, 1)]).unwrap();
         assert!((back.length_ms - 3000.0).abs() < 1e-9, "{back:?}");
     }
 
     /// The good run's writes are slow in the second after the fault, and only then.
     #[test]
     fn only_the_writes_of_that_time_count() {
-        let slow = seen(&[(-5, 2), (5, 3)]).unwrap().writes;
-        let quick = seen(&[(-5, 1), (5, 2)]).unwrap().writes;
+        let slow = measured(&[(-5, 2), (5, 3)]).unwrap().writes;
+        let quick = measured(&[(-5, 1), (5, 2)]).unwrap().writes;
         assert!(
             slow.max_ms > 1000.0 && quick.max_ms < 20.0,
             "{slow:?} {quick:?}"

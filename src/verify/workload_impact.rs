@@ -71,8 +71,8 @@ pub(super) fn of_probe(lines: &[Line], start: Moment) -> WorkloadImpact {
 
 fn analyse(timeline: &Timeline<'_>, lost: &[Loss], budgets: &WorkloadBudgets) -> WorkloadImpact {
     let lost = losses::by_node(lost);
-    let lives = pods::lives(timeline, &lost);
-    let services = services::all(timeline, &lost, &lives);
+    let downtimes = pods::downtimes(timeline, &lost);
+    let services = services::all(timeline, &lost, &downtimes);
     let (leases, held) = leases::all(timeline);
     let mut impact = WorkloadImpact {
         watched: ObjectCounts {
@@ -84,7 +84,7 @@ fn analyse(timeline: &Timeline<'_>, lost: &[Loss], budgets: &WorkloadBudgets) ->
         services: services.affected.clone(),
         never_reachable: services.never_reachable_of_user(),
         restarts: pods::restarts(timeline, &lost),
-        moves: pods::moves(timeline, &lost, &lives),
+        moves: pods::moves(timeline, &lost, &downtimes),
         leases,
         volumes: volumes::stuck(timeline, &lost),
         unobserved: timeline.periods(&timeline.unobserved()),

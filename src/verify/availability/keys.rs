@@ -11,16 +11,16 @@ const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 const RENEW: &str = "run `regent up` (step `renew certificates`, or `restore` if files are missing too); manually: run \
     `kubeadm certs renew all` on every control-plane node and restart its static pods";
 
-pub(super) fn certificates(seen: &Seen, now: Timestamp) -> State {
-    if seen.unproven > 0 {
-        let all = seen.shown.len() + seen.unproven;
+pub(super) fn certificates(cluster: &Seen, now: Timestamp) -> State {
+    if cluster.unproven > 0 {
+        let all = cluster.shown.len() + cluster.unproven;
         let what = format!(
             "{} of {all} new connections reached an API server whose certificate has expired or belongs to another cluster: clients cannot fail over to it",
-            seen.unproven
+            cluster.unproven
         );
         return missing(what, RENEW);
     }
-    let Some(end) = seen.certified_until else {
+    let Some(end) = cluster.certified_until else {
         return doubtful(
             "the API server certificate could not be read",
             "run `kubeadm certs check-expiration`",
@@ -37,8 +37,8 @@ pub(super) fn certificates(seen: &Seen, now: Timestamp) -> State {
 }
 
 /// kubeadm deletes the Secret after two hours by design. An operator who replaces a node must know that.
-pub(super) fn uploaded(seen: &Seen) -> State {
-    fine(match seen.uploaded {
+pub(super) fn uploaded(cluster: &Seen) -> State {
+    fine(match cluster.uploaded {
         None => "not checked: this user may not read Secrets",
         Some(true) => "Secret kubeadm-certs exists",
         Some(false) => {

@@ -55,9 +55,9 @@ fn good() -> Seen {
 
 /// Returns the subject and text of each finding that is not fine.
 fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
-    let mut seen = good();
-    change(&mut seen);
-    let findings = examine(&seen, "2026-12-20T00:00:00Z".parse().unwrap());
+    let mut cluster = good();
+    change(&mut cluster);
+    let findings = examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap());
     let wrong = findings
         .into_iter()
         .filter_map(|finding| match finding.state {
@@ -80,85 +80,85 @@ fn finds(subject: &str, what: &str, change: impl FnOnce(&mut Seen)) {
 /// Right after `up`, the member that joined last must not be reported as a defect.
 #[test]
 fn a_member_is_waited_for_while_its_kubelet_reports() {
-    let mut seen = good();
-    let waits = |seen: &Seen| starting::may_be_starting(&seen.members, &seen.nodes);
-    assert!(!waits(&seen));
-    seen.members[1].ready = false;
-    assert!(waits(&seen));
-    seen.nodes[1].ready = false;
-    assert!(!waits(&seen));
+    let mut cluster = good();
+    let waits = |cluster: &Seen| starting::may_be_starting(&cluster.members, &cluster.nodes);
+    assert!(!waits(&cluster));
+    cluster.members[1].ready = false;
+    assert!(waits(&cluster));
+    cluster.nodes[1].ready = false;
+    assert!(!waits(&cluster));
 }
 
 #[test]
 fn each_defect_is_named_with_what_it_means() {
     assert_eq!(wrong(|_| {}), []);
     let what = "1 of 4 new connections reached";
-    finds("certificates", what, |seen| {
-        seen.unproven = 1;
+    finds("certificates", what, |cluster| {
+        cluster.unproven = 1;
     });
     let what = "1 of 3 new connections got no response";
-    finds("connections", what, |seen| {
-        seen.shown[1] = None;
+    finds("connections", what, |cluster| {
+        cluster.shown[1] = None;
     });
     let what = "all 20 new connections went to only 1 of 3";
-    finds("connections", what, |seen| {
-        seen.shown = vec![Some(vec![1]); 20];
+    finds("connections", what, |cluster| {
+        cluster.shown = vec![Some(vec![1]); 20];
     });
     let what = "all 20 new connections went to only 2 of 3";
-    finds("connections", what, |seen| {
-        seen.shown = vec![Some(vec![1]); 19];
-        seen.shown.push(Some(vec![2]));
+    finds("connections", what, |cluster| {
+        cluster.shown = vec![Some(vec![1]); 19];
+        cluster.shown.push(Some(vec![2]));
     });
-    finds("endpoint", "is not set", |seen| seen.endpoint = None);
-    finds("endpoint", "kubeadm did not create", |seen| {
-        (seen.by_kubeadm, seen.endpoint) = (false, None);
+    finds("endpoint", "is not set", |cluster| cluster.endpoint = None);
+    finds("endpoint", "kubeadm did not create", |cluster| {
+        (cluster.by_kubeadm, cluster.endpoint) = (false, None);
     });
-    finds("endpoint", "is m1's own address", |seen| {
-        let own = seen.nodes[0].address.clone().unwrap();
-        seen.endpoint = Some(format!("{own}:6443"));
+    finds("endpoint", "is m1's own address", |cluster| {
+        let own = cluster.nodes[0].address.clone().unwrap();
+        cluster.endpoint = Some(format!("{own}:6443"));
     });
-    finds("endpoint", "is m2's own address", |seen| {
-        seen.endpoint = Some("m2".to_owned());
+    finds("endpoint", "is m2's own address", |cluster| {
+        cluster.endpoint = Some("m2".to_owned());
     });
     let what = "etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail";
-    finds("etcd", what, |seen| {
-        seen.members[1].ready = false;
+    finds("etcd", what, |cluster| {
+        cluster.members[1].ready = false;
     });
     let what = "a member at 192.0.2.9, which has no pod: quorum is 3 of 4, and 3 are ready, of which none can fail";
-    finds("etcd", what, |seen| {
-        seen.left = Some(["192.0.2.9".to_owned()].into());
+    finds("etcd", what, |cluster| {
+        cluster.left = Some(["192.0.2.9".to_owned()].into());
     });
-    finds("etcd", "no etcd pod exists", |seen| {
-        seen.members.clear();
+    finds("etcd", "no etcd pod exists", |cluster| {
+        cluster.members.clear();
     });
-    finds("API servers", "m3 is not serving", |seen| {
-        seen.serving.retain(|name| name != "m3");
+    finds("API servers", "m3 is not serving", |cluster| {
+        cluster.serving.retain(|name| name != "m3");
     });
-    finds("nodes", "w1 is not Ready", |seen| {
-        seen.nodes[3].ready = false;
+    finds("nodes", "w1 is not Ready", |cluster| {
+        cluster.nodes[3].ready = false;
     });
     let what = "every CoreDNS pod is on m1: if that node fails, DNS is down for 30 s";
-    finds("DNS", what, |seen| {
-        seen.dns[1].node = Some("m1".to_owned());
+    finds("DNS", what, |cluster| {
+        cluster.dns[1].node = Some("m1".to_owned());
     });
-    finds("DNS", "no CoreDNS pod is ready", |seen| {
-        seen.dns.clear();
+    finds("DNS", "no CoreDNS pod is ready", |cluster| {
+        cluster.dns.clear();
     });
-    finds("lost workers", "after 350 s", |seen| {
-        seen.flags.truncate(2);
+    finds("lost workers", "after 350 s", |cluster| {
+        cluster.flags.truncate(2);
     });
-    finds("versions", "v1.36.3 and v1.37.2", |seen| {
-        seen.nodes[3].kubelet = "v1.36.3".to_owned();
+    finds("versions", "v1.36.3 and v1.37.2", |cluster| {
+        cluster.nodes[3].kubelet = "v1.36.3".to_owned();
     });
-    finds("certificates", "until 2027-01-02", |seen| {
-        seen.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
+    finds("certificates", "until 2027-01-02", |cluster| {
+        cluster.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
     });
-    finds("certificates", "could not be read", |seen| {
-        seen.certified_until = None;
+    finds("certificates", "could not be read", |cluster| {
+        cluster.certified_until = None;
     });
     let what = "no node has the control-plane role";
-    finds("control plane", what, |seen| {
-        for node in &mut seen.nodes {
+    finds("control plane", what, |cluster| {
+        for node in &mut cluster.nodes {
             node.control_plane = false;
         }
     });
@@ -167,11 +167,11 @@ fn each_defect_is_named_with_what_it_means() {
 /// A member whose node was removed has no pod, but still counts for etcd's quorum.
 #[test]
 fn an_unchecked_member_list_is_reported() {
-    let seen = Seen {
+    let cluster = Seen {
         left: None,
         ..good()
     };
-    let findings = examine(&seen, "2026-12-20T00:00:00Z".parse().unwrap());
+    let findings = examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap());
     let etcd = findings.iter().find(|finding| finding.subject == "etcd");
     assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not checked")));
 }
@@ -196,16 +196,16 @@ fn etcd_s_log_names_members_without_a_pod() {
 /// External etcd, and the single control-plane node of a typical tutorial.
 #[test]
 fn etcd_may_be_elsewhere_and_one_node_has_everything() {
-    let external = wrong(|seen| {
-        seen.members.clear();
-        seen.flags[1] = "--etcd-servers=https://192.0.2.9:2379".to_owned();
+    let external = wrong(|cluster| {
+        cluster.members.clear();
+        cluster.flags[1] = "--etcd-servers=https://192.0.2.9:2379".to_owned();
     });
     assert_eq!(external, []);
-    let tutorial = wrong(|seen| {
-        seen.nodes.drain(1..3);
-        seen.members.truncate(1);
-        (seen.endpoint, seen.serving) = (None, ["m1".to_owned()].into());
-        seen.shown = vec![Some(vec![1]); 20];
+    let tutorial = wrong(|cluster| {
+        cluster.nodes.drain(1..3);
+        cluster.members.truncate(1);
+        (cluster.endpoint, cluster.serving) = (None, ["m1".to_owned()].into());
+        cluster.shown = vec![Some(vec![1]); 20];
     });
     assert_eq!(
         tutorial[2].1,
@@ -240,10 +240,15 @@ fn the_certificate_that_expires_first_counts() {
 
 #[test]
 fn a_managed_cluster_is_not_told_to_adopt() {
-    let mut seen = good();
-    seen.nodes = vec![node("m1", true)];
-    seen.endpoint = Some("m1:6443".to_owned());
-    let advice = |is_managed| format!("{:?}", examine_as(&seen, Timestamp::UNIX_EPOCH, is_managed));
+    let mut cluster = good();
+    cluster.nodes = vec![node("m1", true)];
+    cluster.endpoint = Some("m1:6443".to_owned());
+    let advice = |is_managed| {
+        format!(
+            "{:?}",
+            examine_as(&cluster, Timestamp::UNIX_EPOCH, is_managed)
+        )
+    };
     assert_eq!(advice(false).matches("regent adopt").count(), 2);
     let managed = advice(true);
     assert!(managed.contains("`controlPlane.count`"), "{managed}");

@@ -195,8 +195,9 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
     assert_eq!(worse(&[26.0]), (1.3, 0));
     for other in [31.0, 13.0] {
         let refused = before.slower(&[other]).unwrap_err().to_string();
-        let said = format!("the CPU calibration takes {other:.1} ms on this host and took 20.0 ms");
-        assert!(refused.starts_with(&said), "{refused}");
+        let expected =
+            format!("the CPU calibration takes {other:.1} ms on this host and took 20.0 ms");
+        assert!(refused.starts_with(&expected), "{refused}");
     }
 }
 

@@ -29,7 +29,7 @@ struct Delivery {
     /// The write's start, by the run's clock.
     start: f64,
     /// The delivery, by the probe's clock.
-    seen: f64,
+    arrival: f64,
 }
 
 /// Converts the probe's times to the run's.
@@ -61,7 +61,7 @@ impl Alignment {
                 quickest(events, &before, guess)?,
                 quickest(events, &last, guess)?,
             );
-            let rate = (last.start - first.start) / (last.seen - first.seen);
+            let rate = (last.start - first.start) / (last.arrival - first.arrival);
             ((rate - 1.0).abs() <= max_drift).then_some(rate)
         };
         // Which delivery is the quickest depends on the rate, so the first result is only an estimate.
@@ -75,7 +75,7 @@ impl Alignment {
 
     /// A time before the run's epoch maps to the epoch.
     pub(super) fn convert(&self, at: Moment) -> Moment {
-        let since = (at.0 as f64 - self.origin.seen) * self.rate;
+        let since = (at.0 as f64 - self.origin.arrival) * self.rate;
         let in_flight = self.error_us as f64 / 2.0;
         Moment((self.origin.start + in_flight + since).round() as u64)
     }
@@ -95,11 +95,11 @@ fn quickest(events: &[Event], writes: &BTreeMap<u64, &Write>, rate: f64) -> Opti
     let deliveries = events.iter().filter_map(|event| match &event.what {
         What::Seen { version } => Some(Delivery {
             start: writes.get(version)?.start.0 as f64,
-            seen: event.at.0 as f64,
+            arrival: event.at.0 as f64,
         }),
         _ => None,
     });
-    let delay = |it: &Delivery| it.seen * rate - it.start;
+    let delay = |it: &Delivery| it.arrival * rate - it.start;
     deliveries.min_by(|a, b| delay(a).total_cmp(&delay(b)))
 }
 

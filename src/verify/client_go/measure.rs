@@ -139,15 +139,15 @@ impl<'a> Controller<'a> {
     fn informer(&self, writes: &[Write], schedule: &[Moment]) -> Option<Measured> {
         // A new list delivers its objects in any order, so the cache has a write once it has any later one.
         let mut newest = 0;
-        let seen = self.events.iter().filter_map(|event| match event.what {
+        let deliveries = self.events.iter().filter_map(|event| match event.what {
             What::Seen { version } => {
                 newest = version.max(newest);
                 Some((event.at, newest))
             }
             _ => None,
         });
-        let seen: Vec<(Moment, u64)> = seen.collect();
-        seen.first().filter(|(at, _)| *at < self.fault)?;
+        let deliveries: Vec<(Moment, u64)> = deliveries.collect();
+        deliveries.first().filter(|(at, _)| *at < self.fault)?;
         let interval_before = |index: usize| {
             let (earlier, later) = (schedule.get(index.checked_sub(1)?)?, schedule.get(index)?);
             Some(later.since(*earlier))
@@ -159,7 +159,8 @@ impl<'a> Controller<'a> {
             let Fate::Acknowledged(version) = write.fate else {
                 continue;
             };
-            let arrival = seen.get(seen.partition_point(|(_, newest)| *newest < version));
+            let arrival =
+                deliveries.get(deliveries.partition_point(|(_, newest)| *newest < version));
             let window = Window {
                 from: write.end.max(self.fault),
                 to: arrival.map_or(self.until, |(at, _)| *at),

@@ -76,11 +76,11 @@ impl RunRecord {
     /// Records a reason that makes the run void, such as an interrupt. Before the fault it is stored as the reason why
     /// none was injected.
     pub(crate) fn void(&mut self, why: impl Into<String>) {
-        let told = match self.phases.fault {
+        let reasons = match self.phases.fault {
             Some(_) => &mut self.violations,
             None => &mut self.trouble,
         };
-        told.push(why.into());
+        reasons.push(why.into());
     }
 
     /// Whether a signal ended the run early.
@@ -315,10 +315,10 @@ mod tests {
         run.workload = Some(Workload { replicas: 2 });
         run.choose(run.fault.clone(), &Scenario::default(), true);
         assert_eq!(run.workload, None);
-        let told = run.fault.weakness.unwrap();
+        let weakness = run.fault.weakness.unwrap();
         assert!(
-            told.starts_with("the page cache survives; no test pod ran on the node"),
-            "{told}"
+            weakness.starts_with("the page cache survives; no test pod ran on the node"),
+            "{weakness}"
         );
     }
 }

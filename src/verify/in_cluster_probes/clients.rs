@@ -195,9 +195,9 @@ impl<'a> Clients<'a> {
             return Ok(0);
         };
         let before = jiff::Timestamp::now().as_microsecond();
-        let said = session.script("date +%s%N").run().await?;
+        let output = session.script("date +%s%N").run().await?;
         let after = jiff::Timestamp::now().as_microsecond();
-        let there = said.trim().parse::<i64>().unwrap_or_default() / 1000;
+        let there = output.trim().parse::<i64>().unwrap_or_default() / 1000;
         Ok(there - (before + after) / 2)
     }
 }
@@ -230,13 +230,13 @@ async fn pod_log(
 fn settled(log: &str, node: &NodeName) -> Result<(), String> {
     let clock = Clock::start();
     // The log is older than this clock, which has no negative times. Shift it so that 1970 maps to the clock's epoch.
-    let mut asked = questions(log, node, &clock, -clock.wall().as_microsecond());
+    let mut requests = questions(log, node, &clock, -clock.wall().as_microsecond());
     // Sort by end: a request that hangs appears only among those that started much later.
-    asked.sort_by_key(|asked| asked.end);
+    requests.sort_by_key(|request| request.end);
     for of in Dependency::ALL {
-        let last = asked.iter().rev().filter(|asked| asked.of == of);
+        let last = requests.iter().rev().filter(|request| request.of == of);
         let last: Vec<_> = last.take(SETTLED).collect();
-        if let Some(bad) = last.iter().find(|asked| !asked.good()) {
+        if let Some(bad) = last.iter().find(|request| !request.good()) {
             let took = bad.end.since(bad.start).as_secs_f64();
             return Err(format!("{of}: {} after {took:.1} s", bad.outcome));
         }
@@ -324,12 +324,12 @@ mod tests {
             writeln!(log, "next").unwrap();
             std::thread::sleep(Duration::from_millis(50));
         }
-        let mut said = String::new();
+        let mut output = String::new();
         let mut stdout = shown.stdout.take().unwrap();
-        stdout.read_to_string(&mut said).unwrap();
+        stdout.read_to_string(&mut output).unwrap();
         assert!(
-            said.starts_with("next\n") && !said.contains("before"),
-            "{said}"
+            output.starts_with("next\n") && !output.contains("before"),
+            "{output}"
         );
     }
 
@@ -346,15 +346,15 @@ mod tests {
             let lines = turns.map(|(turn, of)| line(of, turn * 100_000, took_us, "good"));
             lines.collect()
         };
-        let told = |log: &str| settled(log, &"w1".parse().unwrap());
-        assert_eq!(told(&good(2000, 5)), Ok(()));
-        let late = told(&good(4_000_000, 5)).unwrap_err();
+        let check = |log: &str| settled(log, &"w1".parse().unwrap());
+        assert_eq!(check(&good(2000, 5)), Ok(()));
+        let late = check(&good(4_000_000, 5)).unwrap_err();
         assert_eq!(late, "cluster DNS: good after 4.0 s");
-        let few = told(&good(2000, 4)).unwrap_err();
+        let few = check(&good(2000, 4)).unwrap_err();
         assert_eq!(few, "cluster DNS: 4 of 5 responses");
         // This request started long before the others, and timed out among them.
         let hung = line(Dependency::PodService, -4_700_000, 5_000_000, "timeout");
-        let hung = told(&(good(2000, 5) + &hung)).unwrap_err();
+        let hung = check(&(good(2000, 5) + &hung)).unwrap_err();
         assert_eq!(hung, "pod to Service: timeout after 5.0 s");
     }
 

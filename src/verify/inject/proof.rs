@@ -59,12 +59,12 @@ impl Injector<'_> {
             provider::Fault::SlowDisk => script_file!("../scripts/time-synced-writes.sh").plain(),
             _ => return None,
         };
-        let asked = self
+        let command = self
             .site
             .node(node)?
             .script(script)
             .deadline(MEASURE_TIMEOUT);
-        Some(asked.run().await.unwrap_or_default())
+        Some(command.run().await.unwrap_or_default())
     }
 
     /// Repeats the measurement until it shows the fault, or the timeout.
@@ -120,8 +120,8 @@ impl Injector<'_> {
     }
 
     async fn measure_in_node(&self, name: &NodeName, impairment: Impairment) -> (String, bool) {
-        let seen = fault::seen(self.site, name, impairment).await;
-        seen.unwrap_or_else(|error| (format!("{name} can be measured ({error})"), false))
+        let measured = fault::seen(self.site, name, impairment).await;
+        measured.unwrap_or_else(|error| (format!("{name} can be measured ({error})"), false))
     }
 
     /// Checks that the fault is still active. A slow disk is measured only `at_last`, because measuring keeps it busy.

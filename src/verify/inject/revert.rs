@@ -167,8 +167,9 @@ fn balances<'a>(
 mod tests {
     use super::*;
 
+    /// LB-TARGET
     #[test]
-    fn case_lb_target() {
+    fn a_load_balancer_is_back_once_it_uses_every_server() {
         let names = |names: &[&str]| -> Vec<NodeName> {
             let parsed = names.iter().map(|name| name.parse().unwrap());
             parsed.collect()

@@ -41,8 +41,8 @@ fn allowed(of: Dependency, report: &InsideReport) -> f64 {
 pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport> {
     let lanes = lanes(evidence);
     let of = |of: Dependency| {
-        let own = lanes.iter().filter(move |((_, asked), _)| *asked == of);
-        let reports = own.map(|((node, _), asked)| report(of, node, asked, &evidence.run));
+        let own = lanes.iter().filter(move |((_, lane), _)| *lane == of);
+        let reports = own.map(|((node, _), requests)| report(of, node, requests, &evidence.run));
         Some((of, reports.reduce(InsideReport::worse)?))
     };
     Dependency::ALL.into_iter().filter_map(of).collect()
@@ -57,10 +57,13 @@ fn lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question
             lanes.insert((node, of), Vec::new());
         }
     }
-    for asked in &evidence.inside {
-        let within = asked.start >= run.phases.load && asked.start < run.phases.end;
-        if let Some(lane) = lanes.get_mut(&(&asked.node, asked.of)).filter(|_| within) {
-            lane.push(asked);
+    for request in &evidence.inside {
+        let within = request.start >= run.phases.load && request.start < run.phases.end;
+        if let Some(lane) = lanes
+            .get_mut(&(&request.node, request.of))
+            .filter(|_| within)
+        {
+            lane.push(request);
         }
     }
     lanes
@@ -73,13 +76,18 @@ fn spared(evidence: &Evidence) -> BTreeSet<&NodeName> {
     nodes.filter(|node| !hit.contains(*node)).collect()
 }
 
-fn report(of: Dependency, node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport {
+fn report(
+    of: Dependency,
+    node: &NodeName,
+    requests: &[&Question],
+    run: &RunRecord,
+) -> InsideReport {
     let phases = run.phases;
     let from = phases.fault.unwrap_or(phases.end);
-    let answered = asked
+    let answered = requests
         .iter()
-        .filter(|asked| asked.good())
-        .map(|asked| asked.end);
+        .filter(|request| request.good())
+        .map(|request| request.end);
     let silence = longest_between(
         answered.clone().collect(),
         Window {
@@ -91,11 +99,11 @@ fn report(of: Dependency, node: &NodeName, asked: &[&Question], run: &RunRecord)
     let last = answered.max().unwrap_or_default();
     InsideReport {
         node: node.clone(),
-        questions: asked.len() as u64,
-        failed: asked.iter().filter(|asked| !asked.good()).count() as u64,
+        questions: requests.len() as u64,
+        failed: requests.iter().filter(|request| !request.good()).count() as u64,
         silence_ms: millis(silence.length()),
         silence_at_ms: silence.from.millis_from(from),
-        unanswered_share: unanswered_share(asked, run),
+        unanswered_share: unanswered_share(requests, run),
         unanswered_on: Some(node.clone()),
         unanswered_limit: Some(run.cluster_dns_failures)
             .filter(|limit| of == Dependency::ClusterDns && !limit.is_default())
@@ -105,15 +113,15 @@ fn report(of: Dependency, node: &NodeName, asked: &[&Question], run: &RunRecord)
 }
 
 /// The highest share of bad requests in any 30 s of the fault or command. Either may take effect late.
-fn unanswered_share(asked: &[&Question], run: &RunRecord) -> f64 {
+fn unanswered_share(requests: &[&Question], run: &RunRecord) -> f64 {
     let from = run.phases.fault.unwrap_or(run.phases.end);
-    let mut asked = asked.to_vec();
+    let mut requests = requests.to_vec();
     // The log lists requests in the order of their responses.
-    asked.sort_by_key(|asked| asked.start);
+    requests.sort_by_key(|request| request.start);
     let share = |from: Moment| {
-        let before = |moment| asked.partition_point(|asked| asked.start < moment);
-        let within = &asked[before(from)..before(from.after(SHARE_WINDOW))];
-        let bad = within.iter().filter(|asked| !asked.good()).count();
+        let before = |moment| requests.partition_point(|request| request.start < moment);
+        let within = &requests[before(from)..before(from.after(SHARE_WINDOW))];
+        let bad = within.iter().filter(|request| !request.good()).count();
         bad as f64 / within.len().max(1) as f64
     };
     // Leave out healing: the host is busy while a node boots.
@@ -189,10 +197,10 @@ pub(super) fn not_recovered(evidence: &Evidence) -> Vec<Reason> {
     let Some(back) = back.filter(|_| evidence.run.phases.serving.is_some()) else {
         return Vec::new();
     };
-    let worse = |((node, of), asked): ((&NodeName, Dependency), Vec<&Question>)| {
-        let since = || asked.iter().filter(|asked| asked.start >= back.at);
+    let worse = |((node, of), requests): ((&NodeName, Dependency), Vec<&Question>)| {
+        let since = || requests.iter().filter(|request| request.start >= back.at);
         let (bad, all) = (
-            since().filter(|asked| !asked.good()).count(),
+            since().filter(|request| !request.good()).count(),
             since().count(),
         );
         (bad as f64 > TOLERATED_SHARE * all as f64).then(|| {
@@ -225,12 +233,12 @@ pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
         return vec![Void::NoProbePod];
     }
     let mut reasons = Vec::new();
-    for ((node, of), asked) in lanes {
-        let before = asked
+    for ((node, of), requests) in lanes {
+        let before = requests
             .iter()
-            .filter(|asked| run.phases.in_baseline(asked.start, asked.end));
+            .filter(|request| run.phases.in_baseline(request.start, request.end));
         let before: Vec<_> = before.collect();
-        let bad = before.iter().filter(|asked| !asked.good()).count();
+        let bad = before.iter().filter(|request| !request.good()).count();
         if is_unhealthy(bad, before.len()) {
             let (node, all) = (node.clone(), before.len());
             reasons.push(Void::BadPodBaseline(BadPodRequests { of, node, bad, all }));
@@ -238,11 +246,11 @@ pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
         let watched = run.phases.end.since(run.phases.load);
         let wanted =
             watched.saturating_sub(RECOVERY_WINDOW).as_secs_f64() / every(run.load).as_secs_f64();
-        if before.is_empty() || (asked.len() as f64) < LOAD_SHARE * wanted {
+        if before.is_empty() || (requests.len() as f64) < LOAD_SHARE * wanted {
             reasons.push(Void::ProbePodStopped {
                 of,
                 node: node.clone(),
-                seen: asked.len(),
+                recorded: requests.len(),
                 scheduled: wanted,
             });
         }

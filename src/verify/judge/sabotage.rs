@@ -92,8 +92,9 @@ fn settled(history: &mut crate::History, nth: usize) -> String {
     acknowledged.nth(nth).unwrap().name.clone()
 }
 
+/// PARTIAL
 #[test]
-fn case_partial() {
+fn partial_failure_is_an_outage() {
     // Every second request fails from the revert on.
     fails_with("outage of new connections: no end", |evidence| {
         fail_each(evidence, Probe::NewConnection, 2, after(HEAL, 0..60_000));
@@ -149,8 +150,9 @@ fn a_machine_whose_host_is_busy_shows_nothing_but_lost_data() {
     assert_eq!(lost.verdict, Ruling::Fail);
 }
 
+/// STALL
 #[test]
-fn case_stall() {
+fn a_stalled_load_voids_the_run() {
     // Tester stopped for 3 s at the fault.
     let reason = "the load generator stalled: no request (writes) started for 3.0";
     is_void_with(reason, |evidence| {
@@ -172,8 +174,9 @@ fn case_stall() {
     assert!(sample.slow() && sample.latency().as_millis() == 3001);
 }
 
+/// HANG
 #[test]
-fn case_hang() {
+fn hanging_clients_are_noticed_on_every_api_server() {
     // Two clients on kept connections hang until their timeout, and no others do.
     fails_with("longest hanging request: 10.0", |evidence| {
         for sample in requests(evidence, Probe::ReusedConnection, after(FAULT, 0..100)) {
@@ -207,8 +210,9 @@ fn case_hang() {
     });
 }
 
+/// WRITE-HANG
 #[test]
-fn case_write_hang() {
+fn a_write_may_hang_until_etcd_times_out() {
     let hanging = |seconds: f64| {
         let mut evidence = evidence();
         let when = after(FAULT, 200..260);
@@ -231,8 +235,9 @@ fn case_write_hang() {
     assert!((10_000.0..10_100.0).contains(&figure(&hung)));
 }
 
+/// AFTER
 #[test]
-fn case_after() {
+fn a_cluster_that_does_not_recover_fails() {
     // Revived server still DOWN in haproxy.
     let reason = "the cluster did not recover: load balancer: lb1 does not use m2";
     fails_with(reason, |evidence| {
@@ -269,8 +274,8 @@ fn void_runs() {
     });
     // A check in the hold saw the fault reverted before its time.
     is_void_with("m2 runs or answers again", |evidence| {
-        let seen = "the fault did not last: m2 runs or answers again".to_owned();
-        evidence.run.violations.push(seen);
+        let why = "the fault did not last: m2 runs or answers again".to_owned();
+        evidence.run.violations.push(why);
     });
     // Another node stopped meanwhile.
     let reason = "something else changed the cluster: m3 stopped 12.0 s after the fault";

@@ -72,12 +72,12 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     reasons
 }
 
-/// Whether the run's command was working on `node` at event number `seen`, and continued until the node was Ready
+/// Whether the run's command was working on `node` at event number `index`, and continued until the node was Ready
 /// again. Always false for a run without a command.
-fn is_worked_on(evidence: &Evidence, seen: usize, node: &str) -> bool {
+fn is_worked_on(evidence: &Evidence, index: usize, node: &str) -> bool {
     let run = &evidence.run;
     let by_command = run.operation.is_some() || run.phases.command.is_some();
-    let (before, after) = evidence.events.split_at(seen);
+    let (before, after) = evidence.events.split_at(index);
     let work = |event: &Observation| match &event.what {
         Occurrence::Work {
             node: of,
@@ -102,17 +102,17 @@ pub(super) fn bystanders(evidence: &Evidence) -> Vec<Reason> {
         return Vec::new();
     };
     let hit = run.hit(&evidence.events);
-    let (mut seen, mut told) = (BTreeSet::new(), BTreeSet::new());
+    let (mut known, mut reported) = (BTreeSet::new(), BTreeSet::new());
     let mut reasons = Vec::new();
     for (place, event) in evidence.events.iter().enumerate() {
         let Occurrence::Node { node, ready } = &event.what else {
             continue;
         };
         // A joining node's kubelet itself reports that it is not Ready yet.
-        let joins = seen.insert(node) && event.at >= fault && ready == "False";
+        let joins = known.insert(node) && event.at >= fault && ready == "False";
         let bystander = !hit.iter().any(|hit| hit.as_str() == node) && ready != "True" && !joins;
         let suffers = bystander && !is_worked_on(evidence, place, node);
-        if suffers && event.at >= fault && told.insert(node) {
+        if suffers && event.at >= fault && reported.insert(node) {
             reasons.push(Reason::BystanderNotReady {
                 node: node.clone(),
                 ready: ready.clone(),

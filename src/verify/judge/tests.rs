@@ -47,14 +47,14 @@ fn a_slow_request_at_the_very_end_is_no_outage() {
 #[test]
 fn a_contradiction_lists_every_call() {
     let calls = evidence().history.calls[..5].to_vec();
-    let said: Vec<_> = calls.iter().map(ToString::to_string).collect();
+    let listed: Vec<_> = calls.iter().map(ToString::to_string).collect();
     let registers = RegistersReport {
         contradictions: [("r-0".to_owned(), calls)].into(),
         ..RegistersReport::default()
     };
     let good = judged(|_| {});
     let broken = texts(&integrity_violations(&good.ledger, &good.watch, &registers));
-    assert!(broken[0].ends_with(&said.join(", ")), "{broken:?}");
+    assert!(broken[0].ends_with(&listed.join(", ")), "{broken:?}");
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn a_busy_cluster_may_calm_down_before_the_baseline() {
     };
     let calm = baseline(5);
     assert_passes(&calm);
-    let said = "requests (new connections) failed or were slow";
-    assert_ruling(&baseline(4), Ruling::Void, said);
+    let reason = "requests (new connections) failed or were slow";
+    assert_ruling(&baseline(4), Ruling::Void, reason);
 }
 
 /// The requests had not failed by the time of the fault, but the fault did not make them hang.

@@ -299,11 +299,11 @@ fn change(store: &Mutex<Store>, name: &str, object: Option<Value>) -> Response<B
     let Some(place) = find(&locked, &json!(name)) else {
         return status(404);
     };
-    let seen = object
+    let known = object
         .as_ref()
         .map(|object| &object["metadata"]["resourceVersion"]);
-    let seen = seen.and_then(Value::as_str);
-    if seen.is_some_and(|seen| seen != locked.objects[place].0.to_string()) {
+    let known = known.and_then(Value::as_str);
+    if known.is_some_and(|known| known != locked.objects[place].0.to_string()) {
         return status(409);
     }
     let (_, old) = locked.objects.remove(place);
@@ -343,22 +343,22 @@ fn list(store: &Store) -> Value {
 
 /// Streams the events after `from`, polling every 5 ms.
 fn watch_from(from: u64, modes: watch::Receiver<Mode>, store: Arc<Mutex<Store>>) -> Response<Body> {
-    let events = futures::stream::unfold(from, move |mut seen| {
+    let events = futures::stream::unfold(from, move |mut known| {
         let (modes, store) = (modes.clone(), Arc::clone(&store));
         async move {
             loop {
                 if *modes.borrow() == Mode::Gone {
                     let gone = json!({"type": "ERROR", "object": {"code": 410}});
-                    return Some((gone.to_string() + "\n", seen));
+                    return Some((gone.to_string() + "\n", known));
                 }
                 let next = {
                     let store = store.lock().unwrap();
                     let mut events = store.events.iter();
-                    events.find(|(version, _)| *version > seen).cloned()
+                    events.find(|(version, _)| *version > known).cloned()
                 };
                 if let Some((version, event)) = next.filter(|_| *modes.borrow() != Mode::Silent) {
-                    seen = version;
-                    return Some((event.to_string() + "\n", seen));
+                    known = version;
+                    return Some((event.to_string() + "\n", known));
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

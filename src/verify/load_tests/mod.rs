@@ -306,9 +306,9 @@ async fn clients_that_hang_leave_room_for_others() {
     probes.stop().await.unwrap();
 }
 
-/// Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
+/// ROOM. Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
 #[test]
-fn case_room_of_a_usual_shell() {
+fn a_shell_s_default_file_limit_is_raised() {
     let test = "load_tests::clients_that_hang_leave_room_for_others";
     crate::fixture::passes_in_shell("ulimit -S -n 1024", test);
 }

@@ -25,8 +25,9 @@ async fn probed(endpoint: &Endpoint) -> Result<Probed, VerifyError> {
     probe(endpoint, &watched, None, &events, &never).await
 }
 
+/// POLICY-DENIES-VERIFY
 #[tokio::test]
-async fn case_policy_denies_verify() {
+async fn a_denial_names_the_policy_and_leaves_no_namespace() {
     let (fake, endpoint) = with_policy().await;
     let error = chain(&probed(&endpoint).await.unwrap_err());
     assert!(

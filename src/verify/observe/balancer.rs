@@ -111,14 +111,14 @@ impl Journal {
 async fn offset(node: &Node) -> Option<jiff::SignedDuration> {
     let mut best: Option<(Duration, jiff::SignedDuration)> = None;
     for _ in 0..3 {
-        let (asked, before) = (std::time::Instant::now(), Timestamp::now());
+        let (sent, before) = (std::time::Instant::now(), Timestamp::now());
         let answer = node
             .command(["date", "+%s%N"])
             .deadline(REQUEST_TIMEOUT)
             .run()
             .await
             .ok()?;
-        let took = asked.elapsed();
+        let took = sent.elapsed();
         let theirs = Timestamp::from_nanosecond(answer.trim().parse().ok()?).ok()?;
         let middle = before + took / 2;
         if best.is_none_or(|(quickest, _)| took < quickest) {

@@ -43,8 +43,8 @@ pub(super) async fn watch<F>(
     let again = |node: NodeName, last: Moment| async move {
         let next = last.after(recorder.poll_interval(pause));
         tokio::time::sleep_until(clock.instant(next).into()).await;
-        let asked = clock.now();
-        (ask(node.clone()).await, node, last, asked)
+        let polled_at = clock.now();
+        (ask(node.clone()).await, node, last, polled_at)
     };
 
     let begun = clock.now();
@@ -53,10 +53,10 @@ pub(super) async fn watch<F>(
     for node in view.members.keys() {
         polls.push(again(node.clone(), begun));
     }
-    while let Some((status, node, last, asked)) = polls.next().await {
+    while let Some((status, node, last, polled_at)) = polls.next().await {
         view.members.insert(node.clone(), status);
         note(&view, last);
-        polls.push(again(node, asked));
+        polls.push(again(node, polled_at));
     }
 }
 
@@ -94,9 +94,12 @@ mod tests {
             () = watch(view, Duration::from_millis(10), ask, recorder.clone()) => {}
             _ = tokio::time::timeout(Duration::from_secs(30), answers.acquire_many(2)) => {}
         }
-        let told = recorder.all().into_iter().map(|seen| seen.what.to_string());
+        let events = recorder
+            .all()
+            .into_iter()
+            .map(|event| event.what.to_string());
         assert_eq!(
-            told.collect::<Vec<_>>().join(", "),
+            events.collect::<Vec<_>>().join(", "),
             "member m1 responds, member m2 responds, m1 is the leader in term 5, m2 is the leader in term 6"
         );
     }

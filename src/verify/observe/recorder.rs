@@ -19,7 +19,7 @@ const MOST: usize = 10_000;
 pub(crate) struct Recorder {
     pub(crate) clock: Clock,
     events: Events,
-    seen: Arc<Mutex<Vec<Observation>>>,
+    log: Arc<Mutex<Vec<Observation>>>,
     /// The [`Moment`] at which dense polling ends.
     dense_until: Arc<AtomicU64>,
 }
@@ -29,7 +29,7 @@ impl Recorder {
         Self {
             clock,
             events,
-            seen: Arc::default(),
+            log: Arc::default(),
             dense_until: Arc::default(),
         }
     }
@@ -54,9 +54,9 @@ impl Recorder {
             subject: what.subject().to_owned(),
             what: format!("{:.2} s: {what}", at.0 as f64 / 1e6),
         });
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.len() < MOST {
-            seen.push(Observation {
+        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        if log.len() < MOST {
+            log.push(Observation {
                 at,
                 blur_ms: u32::try_from(blur.as_millis()).unwrap_or(u32::MAX),
                 what,
@@ -71,7 +71,7 @@ impl Recorder {
 
     /// Calls `read` with the observations in the order of their arrival, without copying them.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&[Observation]) -> T) -> T {
-        read(&self.seen.lock().unwrap_or_else(PoisonError::into_inner))
+        read(&self.log.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns every observation in time order.

@@ -95,13 +95,13 @@ async fn watch(mut poll: impl AsyncFnMut() -> Option<Vec<Occurrence>>, recorder:
     let mut last = recorder.clock.now();
     loop {
         ticks.tick().await;
-        let asked = recorder.clock.now();
+        let polled_at = recorder.clock.now();
         if let Some(news) = poll().await {
             let at = recorder.clock.now();
             for what in news {
                 recorder.note(at, at.since(last), what);
             }
-            last = asked;
+            last = polled_at;
         }
     }
 }
@@ -216,21 +216,21 @@ mod tests {
 
     #[test]
     fn a_node_is_worked_on_from_before_it_is_lost_until_it_is_back() {
-        let mut seen = KnownNodes::default();
-        let mut told = |mark: Option<&str>, ready: &str| -> Vec<String> {
+        let mut known = KnownNodes::default();
+        let mut changes = |mark: Option<&str>, ready: &str| -> Vec<String> {
             let node = json!({
                 "metadata": { "name": "m1", "annotations": mark.map(|mark| json!({ "regent/leaving": mark })) },
                 "spec": { "unschedulable": mark.is_some() },
                 "status": { "conditions": [{ "type": "Ready", "status": ready }] },
             });
-            let news = seen.news(&serde_json::from_value(node).unwrap());
+            let news = known.news(&serde_json::from_value(node).unwrap());
             news.iter().map(ToString::to_string).collect()
         };
-        assert_eq!(told(None, "True"), ["m1 Ready=True"]);
+        assert_eq!(changes(None, "True"), ["m1 Ready=True"]);
         let lost = ["regent started work on m1", "m1 Ready=Unknown"];
-        assert_eq!(told(Some("draining"), "Unknown"), lost);
-        assert_eq!(told(Some("drained"), "Unknown"), [""; 0]);
+        assert_eq!(changes(Some("draining"), "Unknown"), lost);
+        assert_eq!(changes(Some("drained"), "Unknown"), [""; 0]);
         let back = ["m1 Ready=True", "regent finished work on m1"];
-        assert_eq!(told(None, "True"), back);
+        assert_eq!(changes(None, "True"), back);
     }
 }

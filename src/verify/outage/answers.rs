@@ -62,9 +62,9 @@ fn waits(lane: &[&Sample], window: Window) -> Vec<Duration> {
             answered.get(again).map_or(last, |(_, end)| *end)
         }
     };
-    let asked = lane.iter();
-    let asked = asked.filter(|sample| window.contains(sample.scheduled));
-    asked
+    let requests = lane.iter();
+    let requests = requests.filter(|sample| window.contains(sample.scheduled));
+    requests
         .map(|sample| answer(sample).since(sample.scheduled))
         .collect()
 }

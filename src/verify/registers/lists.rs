@@ -17,10 +17,10 @@ pub(super) fn mixed(history: &History, registers: &BTreeSet<&str>) -> Vec<String
         let own = changes.entry(&delivery.name).or_default();
         own.insert(delivery.version, held);
     }
-    let told = told(history);
+    let watched_until = last_watched(history);
     let lists = history.lists.iter();
     let wrong = lists.filter(|list| {
-        let whole = list.revision <= told;
+        let whole = list.revision <= watched_until;
         let right = |name: &&str| agrees(list, name, changes.get(*name), whole);
         !registers.iter().all(right)
     });
@@ -53,16 +53,16 @@ pub(super) fn behind(history: &History) -> Vec<String> {
 
 /// Returns the revision up to which one watch delivered every change without reconnecting. After a reconnection it may
 /// have missed some.
-fn told(history: &History) -> u64 {
+fn last_watched(history: &History) -> u64 {
     let begun = history.covered.iter().filter(|covered| covered.watched);
-    let told = begun.filter_map(|covered| {
+    let revisions = begun.filter_map(|covered| {
         let mut ends = history.interruptions.iter();
         let end = ends.find(|end| end.watch == covered.server);
         let own = history.deliveries.iter();
         let own = own.filter(|one| one.watch == covered.server);
         end.map_or_else(|| own.map(|one| one.version).max(), |end| Some(end.from))
     });
-    told.max().unwrap_or(0)
+    revisions.max().unwrap_or(0)
 }
 
 /// Whether a list has a register's state at the list's revision. Unless `whole`, the watches may have missed a change.

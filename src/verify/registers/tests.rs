@@ -180,12 +180,12 @@ fn a_contradiction_is_told_in_few_calls() {
     let read = history.iter_mut().find(|call| call.3 == Answer::Holds(150));
     read.unwrap().3 = Answer::Holds(149);
     let report = judged(&history);
-    let told: Vec<_> = report.contradictions["r-0"]
+    let listed: Vec<_> = report.contradictions["r-0"]
         .iter()
         .map(|call| (call.ask, call.answer.clone()))
         .collect();
     assert_eq!(
-        told,
+        listed,
         [
             (Ask::Read, Answer::Holds(149)),
             (Ask::Read, Answer::Holds(150)),
@@ -203,8 +203,8 @@ fn unobserved_calls_are_left_out() {
         (12, 19, Ask::Read, Answer::Holds(3)),
         (20, 21, Ask::Read, Answer::Holds(1)),
     ]);
-    let told = report.contradictions["r-0"].iter().map(|call| call.ask);
-    assert_eq!(told.collect::<Vec<_>>(), [Ask::Write(2), Ask::Read]);
+    let listed = report.contradictions["r-0"].iter().map(|call| call.ask);
+    assert_eq!(listed.collect::<Vec<_>>(), [Ask::Write(2), Ask::Read]);
 }
 
 /// A history may be cut only where no completed call is in flight. Otherwise the removed part could have happened after
@@ -223,7 +223,7 @@ fn a_history_is_quiet_between_its_calls() {
 /// Two registers as a watch saw them up to revision 40: `r-0` created at 10, written at 20 and deleted at 30; `r-1`
 /// created at 15.
 fn watched() -> History {
-    let told = |at, how, name: &str, version, content: &str| Delivery {
+    let delivery = |at, how, name: &str, version, content: &str| Delivery {
         watch: "m1".to_owned(),
         at: Moment(at),
         how,
@@ -238,11 +238,11 @@ fn watched() -> History {
             watched: true,
         }],
         deliveries: vec![
-            told(100, How::Added, "r-0", 10, "a"),
-            told(150, How::Added, "r-1", 15, "x"),
-            told(200, How::Modified, "r-0", 20, "b"),
-            told(300, How::Deleted, "r-0", 30, "b"),
-            told(400, How::Added, "w-000001", 40, "w"),
+            delivery(100, How::Added, "r-0", 10, "a"),
+            delivery(150, How::Added, "r-1", 15, "x"),
+            delivery(200, How::Modified, "r-0", 20, "b"),
+            delivery(300, How::Deleted, "r-0", 30, "b"),
+            delivery(400, How::Added, "w-000001", 40, "w"),
         ],
         ..History::default()
     }

@@ -48,7 +48,7 @@ struct Browser {
     answers: BufReader<ChildStdout>,
     /// The DevTools session of the page; null for the browser itself.
     session: Value,
-    asked: u64,
+    last_id: u64,
     files: TempDir,
 }
 
@@ -79,21 +79,21 @@ impl Browser {
             answers: BufReader::new(process.stdout.take().unwrap()),
             process,
             session: Value::Null,
-            asked: 0,
+            last_id: 0,
             files,
         };
-        let page = browser.tell("Target.createTarget", json!({"url": "about:blank"}));
+        let page = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let page = json!({"targetId": page["targetId"], "flatten": true});
-        browser.session = browser.tell("Target.attachToTarget", page)["sessionId"].take();
+        browser.session = browser.call("Target.attachToTarget", page)["sessionId"].take();
         let focused = json!({"enabled": true});
-        browser.tell("Emulation.setFocusEmulationEnabled", focused);
-        browser.tell("Page.enable", json!({}));
-        browser.tell("Page.setLifecycleEventsEnabled", json!({"enabled": true}));
+        browser.call("Emulation.setFocusEmulationEnabled", focused);
+        browser.call("Page.enable", json!({}));
+        browser.call("Page.setLifecycleEventsEnabled", json!({"enabled": true}));
         Some(browser)
     }
 
     /// Reads the next message.
-    fn hear(&mut self) -> Value {
+    fn receive(&mut self) -> Value {
         let mut message = Vec::new();
         self.answers.read_until(0, &mut message).unwrap();
         if message.pop() != Some(0) {
@@ -104,9 +104,9 @@ impl Browser {
     }
 
     /// Calls a DevTools method, and returns its result.
-    fn tell(&mut self, method: &str, params: Value) -> Value {
-        self.asked += 1;
-        let mut message = json!({"id": self.asked, "method": method, "params": params});
+    fn call(&mut self, method: &str, params: Value) -> Value {
+        self.last_id += 1;
+        let mut message = json!({"id": self.last_id, "method": method, "params": params});
         if !self.session.is_null() {
             message["sessionId"] = self.session.clone();
         }
@@ -114,8 +114,8 @@ impl Browser {
         // If the browser has exited, reading the response fails.
         let _ = pipe.write_all(format!("{message}\0").as_bytes());
         loop {
-            let mut answer = self.hear();
-            if answer["id"] == self.asked {
+            let mut answer = self.receive();
+            if answer["id"] == self.last_id {
                 assert!(answer["error"].is_null(), "{method}: {answer}");
                 return answer["result"].take();
             }
@@ -126,15 +126,15 @@ impl Browser {
     fn show(&mut self, width: u32, scheme: &str, view: &str) {
         let window =
             json!({"width": width, "height": HEIGHT, "deviceScaleFactor": 1, "mobile": false});
-        self.tell("Emulation.setDeviceMetricsOverride", window);
+        self.call("Emulation.setDeviceMetricsOverride", window);
         let scheme = json!({"name": "prefers-color-scheme", "value": scheme});
-        self.tell("Emulation.setEmulatedMedia", json!({"features": [scheme]}));
+        self.call("Emulation.setEmulatedMedia", json!({"features": [scheme]}));
         // A unique query makes the browser reload the page.
-        let (files, turn) = (self.files.path().display(), self.asked);
+        let (files, turn) = (self.files.path().display(), self.last_id);
         let address = format!("file://{files}/report.html?{turn}#{view}");
-        let page = self.tell("Page.navigate", json!({"url": address}))["loaderId"].take();
+        let page = self.call("Page.navigate", json!({"url": address}))["loaderId"].take();
         loop {
-            let event = &self.hear()["params"];
+            let event = &self.receive()["params"];
             if event["name"] == "load" && event["loaderId"] == page {
                 return;
             }
@@ -142,16 +142,16 @@ impl Browser {
     }
 
     /// Evaluates a script, and returns its value.
-    fn ask(&mut self, script: &str) -> Value {
+    fn evaluate(&mut self, script: &str) -> Value {
         let script = json!({"expression": script, "awaitPromise": true, "returnByValue": true});
-        let mut answer = self.tell("Runtime.evaluate", script);
+        let mut answer = self.call("Runtime.evaluate", script);
         assert!(answer["exceptionDetails"].is_null(), "{answer}");
         answer["result"]["value"].take()
     }
 
     fn press(&mut self, key: &str) {
         for event in ["rawKeyDown", "keyUp"] {
-            self.tell("Input.dispatchKeyEvent", json!({"type": event, "key": key}));
+            self.call("Input.dispatchKeyEvent", json!({"type": event, "key": key}));
         }
     }
 }
@@ -192,20 +192,20 @@ fn clients_and_time_are_chosen_without_a_mouse() {
     browser.show(WIDTH, "light", view);
     let seconds: Vec<_> = (0..=10).map(|second| format!("{second} s")).collect();
     let chosen = json!([["new connections", "reads"], seconds]);
-    assert_eq!(browser.ask(SHOWN), chosen);
+    assert_eq!(browser.evaluate(SHOWN), chosen);
 
-    browser.ask("document.querySelector('[value=reads]').click()");
-    browser.ask("document.querySelector('#run .scroll').focus()");
+    browser.evaluate("document.querySelector('[value=reads]').click()");
+    browser.evaluate("document.querySelector('#run .scroll').focus()");
     for key in ["-", "ArrowRight", "+"] {
         browser.press(key);
     }
-    let view = browser.ask("location.hash");
+    let view = browser.evaluate("location.hash");
     assert_eq!(view, "#client=new+connections&run=5.00..15.00");
     browser.press("0");
-    assert_eq!(browser.ask("location.hash"), "#client=new+connections");
+    assert_eq!(browser.evaluate("location.hash"), "#client=new+connections");
 
     browser.show(WIDTH, "light", "server=1");
-    assert_eq!(browser.ask(SERVERS), json!(["1"]));
+    assert_eq!(browser.evaluate(SERVERS), json!(["1"]));
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn nothing_is_wider_than_a_phone() {
         return;
     };
     browser.show(360, "light", "");
-    assert_eq!(browser.ask(TOO_WIDE), json!([]));
+    assert_eq!(browser.evaluate(TOO_WIDE), json!([]));
 }
 
 /// `just bless` updates the snapshots.
@@ -231,9 +231,9 @@ fn the_drawing_looks_as_it_did() {
         ("chosen", "light", "client=reads&closeup=0..2"),
     ] {
         browser.show(WIDTH, scheme, view);
-        browser.ask(BARE);
-        let picture = browser.tell("Page.captureScreenshot", json!({}));
-        let colours = browser.ask(&format!("({COLOURS})({}, 58, 30)", picture["data"]));
+        browser.evaluate(BARE);
+        let picture = browser.call("Page.captureScreenshot", json!({}));
+        let colours = browser.evaluate(&format!("({COLOURS})({}, 58, 30)", picture["data"]));
         let colours = colours.as_str().unwrap();
         settings.bind(|| snapshot(&format!("colours-{name}.txt"), colours));
     }

@@ -248,7 +248,7 @@ mod tests {
         let mut stock = fast.clone();
         stock.cells[1].seen = Some(seen_grade("10s"));
         let text = compare_matrices([("fast", &fast), ("stock", &stock)]).text();
-        let told = "fast: 0 of 2 as expected\nstock: 1 of 2 as expected\n\n  pause of m1: not run → back after 10.0 s\n";
-        assert_eq!(text, told);
+        let expected = "fast: 0 of 2 as expected\nstock: 1 of 2 as expected\n\n  pause of m1: not run → back after 10.0 s\n";
+        assert_eq!(text, expected);
     }
 }

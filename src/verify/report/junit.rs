@@ -112,15 +112,15 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
 /// it does not apply to the cluster or has not run yet.
 pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
     let case = |cell: &Cell| {
-        let said = match cell.reasons() {
+        let message = match cell.reasons() {
             [] => cell.word(),
             reasons => format!("{}: {}", cell.word(), reasons.join("; ")),
         };
-        let said = Some(Message { message: said });
+        let message = Some(Message { message });
         let (failure, skipped) = match &cell.seen {
-            None | Some(Seen::Missing(_)) => (None, said),
+            None | Some(Seen::Missing(_)) => (None, message),
             Some(_) if cell.is_fine() => (None, None),
-            Some(_) => (said, None),
+            Some(_) => (message, None),
         };
         Case {
             class: "regent.matrix".to_owned(),

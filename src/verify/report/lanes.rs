@@ -75,13 +75,13 @@ fn samples(evidence: &Evidence, all: &[Sample], probe: Probe) -> Lane {
 
 /// One lane with the requests of the probe pods on all nodes that were not hit.
 fn inside(evidence: &Evidence, of: Dependency) -> Lane {
-    let asked = evidence.inside.iter().filter(|asked| asked.of == of);
-    let samples = asked.map(|asked| Sample {
+    let requests = evidence.inside.iter().filter(|request| request.of == of);
+    let samples = requests.map(|request| Sample {
         probe: Probe::NewConnection,
-        scheduled: asked.start,
-        start: asked.start,
-        end: asked.end,
-        outcome: match asked.outcome.as_str() {
+        scheduled: request.start,
+        start: request.start,
+        end: request.end,
+        outcome: match request.outcome.as_str() {
             "good" => Outcome::Good,
             "refused" | "unreachable" => Outcome::Connect,
             other => other.parse().unwrap_or(Outcome::Body),

@@ -222,9 +222,9 @@ fn contradictions(verdict: &Verdict) -> Vec<Value> {
     let found = verdict.registers.contradictions.iter();
     found
         .map(|(name, calls)| {
-            let told: Vec<_> = calls.iter().map(ToString::to_string).collect();
+            let texts: Vec<_> = calls.iter().map(ToString::to_string).collect();
             let drawing = Value::from_safe_string(calls::draw(calls));
-            context! { name, drawing, calls => told }
+            context! { name, drawing, calls => texts }
         })
         .collect()
 }

@@ -47,7 +47,7 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
     let at = directory.join(name);
     let link = utf8_percent_encode(name, ESCAPED_IN_LINKS);
     if at.join("matrix.json").exists() {
-        let (class, told) = match Matrix::begun(&at) {
+        let (class, summary) = match Matrix::begun(&at) {
             Ok(matrix) if matrix.is_fine() => ("pass", matrix.headline()),
             // An unfinished matrix is void, unless a cell is already worse than expected.
             Ok(matrix) if matrix.cells.iter().all(is_fine_or_open) => ("void", matrix.headline()),
@@ -57,20 +57,20 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
         // Older matrices have only the Markdown table.
         let drawn = at.join("matrix.html").exists();
         let page = format!("{link}/matrix.{}", if drawn { "html" } else { "md" });
-        return Some(context! { class, word => "MATRIX", name, page, told });
+        return Some(context! { class, word => "MATRIX", name, page, summary });
     }
     let text = std::fs::read(at.join("verdict.json")).ok()?;
     let page = format!("{link}/report.html");
     Some(match serde_json::from_slice::<Verdict>(&text) {
         Ok(verdict) => {
             let (class, word) = (Value::from(Serde(verdict.verdict)), word(verdict.verdict));
-            let told = headline(&verdict);
-            let told = told.trim_start_matches(word).trim_start();
-            context! { class, word, name, page, told }
+            let summary = headline(&verdict);
+            let summary = summary.trim_start_matches(word).trim_start();
+            context! { class, word, name, page, summary }
         }
         Err(error) => {
-            let told = format!("cannot read verdict.json: {error}");
-            context! { class => "void", word => "?", name, page, told }
+            let summary = format!("cannot read verdict.json: {error}");
+            context! { class => "void", word => "?", name, page, summary }
         }
     })
 }

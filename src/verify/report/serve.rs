@@ -100,7 +100,7 @@ mod tests {
     use super::*;
     use crate::fixture::Scratch;
 
-    fn asked(directory: &Utf8Path, host: &str, path: &str) -> (u16, String) {
+    fn get(directory: &Utf8Path, host: &str, path: &str) -> (u16, String) {
         let request = Request::get(path).header(HOST, host).body(()).unwrap();
         let response = answer(directory, &request);
         let kind = &response.headers()[CONTENT_TYPE];
@@ -121,7 +121,7 @@ mod tests {
 
         let html = "text/html; charset=utf-8".to_owned();
         let text = TEXT.to_owned();
-        for (host, path, told) in [
+        for (host, path, expected) in [
             ("localhost:8080", "/", (200, html.clone())),
             ("127.0.0.1", "/run/the%20report.html", (200, html)),
             ("localhost", "/run", (404, text.clone())),
@@ -131,7 +131,7 @@ mod tests {
             ("localhost", "/link", (404, text.clone())),
             ("example.com", "/", (403, text)),
         ] {
-            assert_eq!(asked(&directory, host, path), told, "{host}{path}");
+            assert_eq!(get(&directory, host, path), expected, "{host}{path}");
         }
     }
 }

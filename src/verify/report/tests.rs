@@ -101,14 +101,14 @@ fn a_command_on_a_busy_machine_is_described_as_such() {
     evidence.run.load.rate_hz = 5;
     evidence.run.operation = Some(exited("regent up", 0, ""));
     let html = page(&evidence, &judge(&evidence)).unwrap();
-    for said in [
+    for expected in [
         "Around the longest gap",
         "Seconds from the start of the command",
         "4 requests per second to each",
         "took over 1 s in the worst 30 s of the command",
         "Outage: the longest time without a good response",
     ] {
-        assert!(html.contains(said), "{said}");
+        assert!(html.contains(expected), "{expected}");
     }
 }
 
@@ -134,12 +134,12 @@ fn without_a_fault_time_begins_with_the_load() {
     let phases = &mut evidence.run.phases;
     (phases.load, phases.fault, phases.heal) = (FAULT, None, None);
     let html = page(&evidence, &judge(&evidence)).unwrap();
-    for said in [
+    for expected in [
         "Seconds from the start of the load",
         "<title>+1.40 s (at most 500 ms earlier): m3 is the leader in term 5</title>",
         "<td>+1.400",
     ] {
-        assert!(html.contains(said), "{said}");
+        assert!(html.contains(expected), "{expected}");
     }
 }
 
@@ -219,15 +219,15 @@ fn the_report_needs_nothing_else() {
 #[test]
 fn measurements_of_two_nodes_name_both() {
     let mut evidence = evidence();
-    for asked in &mut evidence.inside {
-        let turn = asked.start.0.saturating_sub(FAULT.0) / 100_000;
-        let fails = match asked.node.as_str() {
+    for request in &mut evidence.inside {
+        let turn = request.start.0.saturating_sub(FAULT.0) / 100_000;
+        let fails = match request.node.as_str() {
             "m1" => (20..25).contains(&turn),
             "w2" => (1..100).contains(&turn) && turn % 2 == 1,
             _ => false,
         };
-        if fails && asked.of == Dependency::ClusterDns {
-            "refused".clone_into(&mut asked.outcome);
+        if fails && request.of == Dependency::ClusterDns {
+            "refused".clone_into(&mut request.outcome);
         }
     }
     let verdict = judge(&evidence);
@@ -246,12 +246,12 @@ fn measurements_of_two_nodes_name_both() {
 #[test]
 fn clients_that_came_through_ssh_are_told() {
     let mut verdict = judge(&evidence());
-    let said = "the probes connected through ssh";
-    assert!(!summary(&verdict).contains(said));
+    let expected = "the probes connected through ssh";
+    assert!(!summary(&verdict).contains(expected));
     let versions = &mut verdict.subject.versions;
     versions.insert("clients".to_owned(), "through ssh".to_owned());
-    assert!(summary(&verdict).contains(said));
-    assert!(page(&evidence(), &verdict).unwrap().contains(said));
+    assert!(summary(&verdict).contains(expected));
+    assert!(page(&evidence(), &verdict).unwrap().contains(expected));
 }
 
 #[test]
@@ -260,11 +260,11 @@ fn emulated_times_are_called_so() {
     let real = headline(&verdict);
     let versions = &mut verdict.subject.versions;
     versions.insert("accelerator".to_owned(), "emulated".to_owned());
-    let said = "(emulated CPUs: times differ on real hardware)";
-    assert_eq!(headline(&verdict), format!("{real} {said}"));
+    let expected = "(emulated CPUs: times differ on real hardware)";
+    assert_eq!(headline(&verdict), format!("{real} {expected}"));
     let page = page(&evidence(), &verdict).unwrap();
     assert_eq!(page.matches("(emulated CPUs)").count(), 7);
-    assert!(page.contains(said));
+    assert!(page.contains(expected));
 }
 
 #[test]
@@ -272,9 +272,9 @@ fn slowed_time_is_stated() {
     let mut verdict = judge(&evidence());
     let versions = &mut verdict.subject.versions;
     versions.insert("slowdown".to_owned(), "20".to_owned());
-    let said = "time slowed 20 times";
-    assert!(headline(&verdict).contains(said));
-    assert!(page(&evidence(), &verdict).unwrap().contains(said));
+    let expected = "time slowed 20 times";
+    assert!(headline(&verdict).contains(expected));
+    assert!(page(&evidence(), &verdict).unwrap().contains(expected));
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn the_timeline_shows_when_the_host_was_stalled() {
 
 #[test]
 fn a_saturated_host_is_noted_with_the_reasons_of_a_void_run() {
-    for (mut run, busy, told) in [
+    for (mut run, busy, is_noted) in [
         (void(), 0.99, true),
         (void(), 0.6, false),
         (failed(), 0.99, false),
@@ -304,7 +304,7 @@ fn a_saturated_host_is_noted_with_the_reasons_of_a_void_run() {
         run.run.tester.busy_share = Some(busy);
         let text = summary(&judge(&run));
         let (reasons, _) = text.split_once("\n\n").unwrap();
-        assert_eq!(reasons.contains("CPUs were saturated"), told, "{text}");
+        assert_eq!(reasons.contains("CPUs were saturated"), is_noted, "{text}");
     }
 }
 

@@ -34,7 +34,7 @@ impl Run<'_> {
                 return None;
             }
             let mut served = since(&before, outside(probes));
-            served.extend(inside(&self.asked_so_far().await, from));
+            served.extend(inside(&self.pod_requests_so_far().await, from));
             // Half the share leaves room for bad samples between now and the fault.
             match unstable_probes(&served, UNHEALTHY_SHARE / 2.0) {
                 None => return None,
@@ -65,13 +65,13 @@ fn since(before: &Served, mut now: Served) -> Served {
     now
 }
 
-fn inside(asked: &[Question], from: Moment) -> Served {
+fn inside(requests: &[Question], from: Moment) -> Served {
     let mut served = Served::new();
-    for asked in asked.iter().filter(|asked| asked.start >= from) {
+    for request in requests.iter().filter(|request| request.start >= from) {
         let client = served
-            .entry(format!("{} on {}", asked.of, asked.node))
+            .entry(format!("{} on {}", request.of, request.node))
             .or_default();
-        match asked.good() {
+        match request.good() {
             true => client.0 += 1,
             false => client.1 += 1,
         }
@@ -118,9 +118,9 @@ mod tests {
     #[test]
     fn unstable_probes_are_named() {
         let clients = [("reads", 195, 5), ("watch", 0, 0), ("writes", 200, 0)];
-        let said = unstable_probes(&served(&clients), UNHEALTHY_SHARE).unwrap();
+        let text = unstable_probes(&served(&clients), UNHEALTHY_SHARE).unwrap();
         assert_eq!(
-            said,
+            text,
             "5 of 200 requests (reads) failed or were slow; 0 of 0 requests (watch) failed or were slow"
         );
     }

@@ -107,12 +107,12 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_spoils_a_run() {
-        let told = |wall_ms: u64| clock_jump(Moment(60_000_000), Moment(wall_ms * 1000));
+        let jump = |wall_ms: u64| clock_jump(Moment(60_000_000), Moment(wall_ms * 1000));
         for right in [59_750, 60_000, 60_250] {
-            assert_eq!(told(right), None, "{right}");
+            assert_eq!(jump(right), None, "{right}");
         }
         for (wall, by) in [(55_000, "-5.00"), (65_000, "+5.00"), (60_251, "+0.25")] {
-            let why = told(wall).unwrap();
+            let why = jump(wall).unwrap();
             assert!(why.contains(&format!("jumped by {by} s")), "{why}");
         }
     }

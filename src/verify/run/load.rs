@@ -105,10 +105,10 @@ impl Run<'_> {
     }
 
     /// The probe pods' requests so far, from the logs that can be read.
-    pub(super) async fn asked_so_far(&self) -> Vec<Question> {
+    pub(super) async fn pod_requests_so_far(&self) -> Vec<Question> {
         let clients = Clients::of(self.site, &self.namespace);
-        let (asked, _) = clients.read(&BTreeSet::new(), &self.recorder.clock).await;
-        asked
+        let (requests, _) = clients.read(&BTreeSet::new(), &self.recorder.clock).await;
+        requests
     }
 
     /// Waits until the probe pods on the returned nodes get good responses; returns the errors of those that do not.
@@ -125,16 +125,16 @@ impl Run<'_> {
         let clients = Clients::of(self.site, &self.namespace);
         let hit = self.record.hit(&self.recorder.all());
         let (clock, end) = (self.recorder.clock, self.record.phases.end);
-        let (mut asked, mut unread) = clients.read(&hit, &clock).await;
+        let (mut requests, mut unread) = clients.read(&hit, &clock).await;
         let is_back = self.record.phases.serving.is_some();
-        if is_back && !all_logged(&asked, end, every(self.record.load)) {
+        if is_back && !all_logged(&requests, end, every(self.record.load)) {
             // A request that hangs is logged only when it times out.
             self.pause(end.after(GIVEN_UP).since(clock.now())).await;
-            (asked, unread) = clients.read(&hit, &clock).await;
+            (requests, unread) = clients.read(&hit, &clock).await;
         }
         let unread = unread.iter().map(|error| chain(error));
         self.record.violations.extend(unread);
-        asked
+        requests
     }
 
     pub(super) async fn watched(&self) -> Result<Watched, ProviderError> {

@@ -14,7 +14,7 @@ use crate::spans::{NEVER, Spans};
 type Versions<'t, 'a> = &'t [Version<'a, Pod>];
 
 /// When the pod of one name could not serve. The time before it was first seen is in none of the spans.
-pub(super) struct Life {
+pub(super) struct PodDowntime {
     /// Its node was lost, or its containers had died with the node and were not restarted yet.
     pub(super) lost: Spans,
     /// It was lost, not Ready or deleted.
@@ -23,31 +23,31 @@ pub(super) struct Life {
     pub(super) not_running: Spans,
 }
 
-pub(super) type Lives<'a> = BTreeMap<&'a str, Life>;
+pub(super) type Downtimes<'a> = BTreeMap<&'a str, PodDowntime>;
 
-pub(super) fn lives<'a>(timeline: &Timeline<'a>, lost: &Losses<'_>) -> Lives<'a> {
+pub(super) fn downtimes<'a>(timeline: &Timeline<'a>, lost: &Losses<'_>) -> Downtimes<'a> {
     if timeline.is_refused(Kind::Pods) {
-        return Lives::new();
+        return Downtimes::new();
     }
     // While the watch of pods is broken, EndpointSlices may know better than a pod's last status.
     let gaps = timeline.gaps(Kind::Pods);
-    let life = |versions: Versions<'_, '_>| {
+    let downtime = |versions: Versions<'_, '_>| {
         let lost = lost_spans(versions, lost);
-        let seen = versions.first().map_or(NEVER, |first| first.from);
+        let appeared = versions.first().map_or(NEVER, |first| first.from);
         let unless = |is_up: fn(&Pod) -> bool| -> Spans {
             let up = versions.iter().filter(|version| is_up(version.state));
             let up: Spans = up.map(Version::span).collect();
-            let down = up.missing_in((seen, NEVER)).without(&gaps);
+            let down = up.missing_in((appeared, NEVER)).without(&gaps);
             down.iter().chain(lost.iter()).collect()
         };
-        Life {
+        PodDowntime {
             not_ready: unless(|pod| pod.ready),
             not_running: unless(|pod| pod.ready || pod.started.is_some()),
             lost,
         }
     };
     let pods = timeline.pods.iter();
-    pods.map(|(&name, versions)| (name, life(versions)))
+    pods.map(|(&name, versions)| (name, downtime(versions)))
         .collect()
 }
 
@@ -146,7 +146,7 @@ struct Replica<'a> {
     name: &'a str,
     /// Empty if it was never scheduled.
     node: &'a str,
-    seen: Moment,
+    appeared: Moment,
     /// When it began to terminate, failed or was deleted.
     left: Option<Moment>,
     /// When it was Ready and not lost.
@@ -154,7 +154,7 @@ struct Replica<'a> {
 }
 
 impl<'a> Replica<'a> {
-    fn of(name: &'a str, versions: Versions<'_, 'a>, lives: &Lives<'_>) -> Option<Self> {
+    fn of(name: &'a str, versions: Versions<'_, 'a>, downtimes: &Downtimes<'_>) -> Option<Self> {
         let (first, last) = (versions.first()?, versions.last()?);
         let leaves =
             |it: &&Version<'_, Pod>| it.state.terminating || it.state.phase == Phase::Failed;
@@ -165,14 +165,18 @@ impl<'a> Replica<'a> {
         Some(Self {
             name,
             node: last.state.node.as_str(),
-            seen: first.from,
+            appeared: first.from,
             left: left.or(deleted.then_some(last.to)),
-            ready: ready.without(&lives.get(name)?.lost),
+            ready: ready.without(&downtimes.get(name)?.lost),
         })
     }
 }
 
-pub(super) fn moves(timeline: &Timeline<'_>, lost: &Losses<'_>, lives: &Lives<'_>) -> Vec<PodMove> {
+pub(super) fn moves(
+    timeline: &Timeline<'_>,
+    lost: &Losses<'_>,
+    downtimes: &Downtimes<'_>,
+) -> Vec<PodMove> {
     // Pods without a controller are grouped by their own name.
     let mut groups: BTreeMap<(&str, &str, &str), Vec<Replica<'_>>> = BTreeMap::new();
     for (&name, versions) in &timeline.pods {
@@ -186,7 +190,7 @@ pub(super) fn moves(timeline: &Timeline<'_>, lost: &Losses<'_>, lives: &Lives<'_
                     if owner.is_empty() { name } else { "" },
                 );
                 let group = groups.entry(key).or_default();
-                group.extend(Replica::of(name, pod, lives));
+                group.extend(Replica::of(name, pod, downtimes));
             }
         }
     }
@@ -214,9 +218,12 @@ fn moves_of(
     let new_after = timeline.new_after(Kind::Pods);
     let by_name = owner.starts_with("StatefulSet/");
     let mut in_order: Vec<_> = replicas.iter().collect();
-    in_order.sort_by_key(|replica| replica.seen);
+    in_order.sort_by_key(|replica| replica.appeared);
     let mut new: BTreeMap<&str, VecDeque<&Replica<'_>>> = BTreeMap::new();
-    for &replica in in_order.iter().filter(|replica| replica.seen > new_after) {
+    for &replica in in_order
+        .iter()
+        .filter(|replica| replica.appeared > new_after)
+    {
         let key = if by_name { replica.name } else { "" };
         new.entry(key).or_default().push_back(replica);
     }
@@ -236,7 +243,8 @@ fn moves_of(
         };
         let queue = new.get_mut(if by_name { old.name } else { "" });
         let replacement = queue.and_then(|queue| {
-            let is_other = |it: &&Replica<'_>| !std::ptr::eq(*it, old) && it.seen >= old.seen;
+            let is_other =
+                |it: &&Replica<'_>| !std::ptr::eq(*it, old) && it.appeared >= old.appeared;
             queue.remove(queue.iter().position(is_other)?)
         });
         let lost_at = lost.since(old.node, left);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::findings::ServiceImpact;
 use super::line::{Kind, Service, Slice};
 use super::losses::{Loss, Losses};
-use super::pods::Lives;
+use super::pods::Downtimes;
 use super::timeline::{Timeline, Version};
 use super::{is_system, namespace_of, shown};
 use crate::clock::{Moment, millis};
@@ -33,7 +33,7 @@ impl Services<'_> {
 pub(super) fn all<'a>(
     timeline: &Timeline<'a>,
     lost: &Losses<'_>,
-    lives: &Lives<'_>,
+    downtimes: &Downtimes<'_>,
 ) -> Services<'a> {
     let mut services = Services::default();
     if timeline.is_refused(Kind::EndpointSlices) {
@@ -52,7 +52,7 @@ pub(super) fn all<'a>(
             continue;
         };
         let own = slices.get(name).map_or(&[][..], Vec::as_slice);
-        let endpoints = Endpoints::of(last.state, own, lost, lives);
+        let endpoints = Endpoints::of(last.state, own, lost, downtimes);
         let exists: Spans = versions.iter().map(Version::span).collect();
         let absent = exists.missing_in((Moment(0), NEVER));
         let reachable = endpoints.reachable.without(&absent);
@@ -104,7 +104,7 @@ impl<'a> Endpoints<'a> {
         service: &Service,
         slices: &[&Version<'a, Slice>],
         lost: &Losses<'_>,
-        lives: &Lives<'_>,
+        downtimes: &Downtimes<'_>,
     ) -> Self {
         let (mut listed, mut ready, mut draining) = (Vec::new(), Vec::new(), Vec::new());
         let (mut on_lost_node, mut lost_nodes) = (Vec::new(), BTreeSet::new());
@@ -112,9 +112,9 @@ impl<'a> Endpoints<'a> {
             let (span, state): (_, &'a Slice) = (slice.span(), slice.state);
             for endpoint in &state.endpoints {
                 let of_node: Spans;
-                let (gone, down) = match lives.get(endpoint.pod.as_str()) {
-                    Some(life) if service.publishes_unready => (&life.lost, &life.not_running),
-                    Some(life) => (&life.lost, &life.not_ready),
+                let (gone, down) = match downtimes.get(endpoint.pod.as_str()) {
+                    Some(pod) if service.publishes_unready => (&pod.lost, &pod.not_running),
+                    Some(pod) => (&pod.lost, &pod.not_ready),
                     None => {
                         of_node = lost.of(&endpoint.node).map(Loss::span).collect();
                         (&of_node, &of_node)

@@ -42,12 +42,12 @@ impl Mock {
         let config = authority.kubeconfig(&address.to_string(), &leaf);
         let acceptor = authority.acceptor(&leaf, false);
         let queries = Arc::<Mutex<Vec<String>>>::default();
-        let seen = Arc::clone(&queries);
+        let received = Arc::clone(&queries);
         let reply = Arc::new(move |path: &str, query: &str| match path {
             "/api/v1/pods" => {
-                let mut seen = seen.lock().unwrap();
-                seen.push(query.to_owned());
-                pods(query, seen.len() - 1)
+                let mut received = received.lock().unwrap();
+                received.push(query.to_owned());
+                pods(query, received.len() - 1)
             }
             _ if query.contains("watch=1") => (200, None),
             _ => page(&[], ""),

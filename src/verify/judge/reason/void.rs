@@ -58,7 +58,7 @@ pub(crate) enum Void {
     ProbePodStopped {
         of: Dependency,
         node: NodeName,
-        seen: usize,
+        recorded: usize,
         scheduled: f64,
     },
     CoverageUnknown,
@@ -155,12 +155,12 @@ impl fmt::Display for Void {
             Self::ProbePodStopped {
                 of,
                 node,
-                seen,
+                recorded,
                 scheduled,
             } => {
                 write!(
                     f,
-                    "the probe pod on {node} stopped: {seen} of {scheduled:.0} requests ({of}) were recorded"
+                    "the probe pod on {node} stopped: {recorded} of {scheduled:.0} requests ({of}) were recorded"
                 )
             }
             Self::CoverageUnknown => {

@@ -104,8 +104,8 @@ fn each_client_go_budget_notices_its_sabotage() {
         let mut evidence = good.clone();
         spoil(&mut evidence);
         let verdict = judge(&evidence);
-        let said = matches!(&verdict.reasons[..], [said] if said.contains(reason));
-        assert!(said, "{name}: {:?}", verdict.reasons);
+        let is_named = matches!(&verdict.reasons[..], [only] if only.contains(reason));
+        assert!(is_named, "{name}: {:?}", verdict.reasons);
         assert_eq!(verdict.verdict, ruling, "{name}");
     }
 }

@@ -69,8 +69,9 @@ fn data_that_is_not_as_etcd_promised() {
     });
 }
 
+/// ROLLBACK
 #[test]
-fn case_rollback() {
+fn a_rollback_is_found_behind_the_caches() {
     // etcd restored from an older snapshot, and the API servers' caches know everything.
     let reason = "keys in etcd that contradict the API's responses";
     fails_with(reason, |evidence| {
@@ -109,8 +110,9 @@ fn case_rollback() {
     });
 }
 
+/// WATCH
 #[test]
-fn case_watch() {
+fn a_watch_must_deliver_each_write_once_and_in_order() {
     // Event dropped.
     let reason = "stored writes that the watch never delivered: 1";
     fails_with(reason, |evidence| {

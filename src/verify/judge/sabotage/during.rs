@@ -43,10 +43,10 @@ fn a_command_that_the_fault_struck_has_to_end_well_in_the_end() {
     replaces(&mut again, &[4, 0]);
     let verdict = judge(&again);
     assert_passes(&verdict);
-    let told =
+    let expected =
         "`regent replace w2` exited with status 4: no answer; it was run again after the fault";
     let text = summary(&verdict);
-    assert!(text.contains(told), "{text}");
+    assert!(text.contains(expected), "{text}");
 
     // It fails without the fault, too.
     fails_with("`regent replace w2` exited with status 3", |evidence| {

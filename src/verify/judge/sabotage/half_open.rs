@@ -20,10 +20,10 @@ fn hang(evidence: &mut Evidence, seconds: u64) {
     }
 }
 
-/// Only a fault that leaves half-open connections allows watches and requests to hang, and only until the client
+/// HALF-OPEN. Only a fault that leaves half-open connections allows watches and requests to hang, and only until the client
 /// timeout.
 #[test]
-fn case_half_open() {
+fn half_open_connections_may_hang_until_their_timeout() {
     let mut lost = evidence();
     lost.run.fault.half_open = true;
     silence(&mut lost, 10);

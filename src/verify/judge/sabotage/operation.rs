@@ -18,7 +18,7 @@ fn replaced(evidence: &mut Evidence) {
     run.operation = Some(exited("regent up", 0, "the cluster is up"));
     (run.phases.heal, run.phases.ready, run.phases.serving) = (None, None, None);
     run.budgets_ms = limits(Duration::from_secs(2));
-    evidence.inside.retain(|asked| asked.good());
+    evidence.inside.retain(|request| request.good());
     saw(evidence, 1, domain("m2", "stopped", false));
     saw(evidence, 9, domain("m2", "started", true));
     saw(evidence, 10, node("m2", "Unknown"));
@@ -105,12 +105,12 @@ fn upgraded(evidence: &mut Evidence, back: Option<u64>) {
         node: "w1".to_owned(),
         under_way,
     };
-    let mut seen = vec![(11, work(true)), (12, node("w1", "Unknown"))];
+    let mut events = vec![(11, work(true)), (12, node("w1", "Unknown"))];
     if let Some(back) = back {
-        seen.extend([(back, node("w1", "True")), (15, work(false))]);
+        events.extend([(back, node("w1", "True")), (15, work(false))]);
     }
-    seen.sort_by_key(|(second, _)| *second);
-    for (second, what) in seen {
+    events.sort_by_key(|(second, _)| *second);
+    for (second, what) in events {
         saw(evidence, second, what);
     }
 }
@@ -149,10 +149,10 @@ fn a_command_that_recreates_every_node_is_judged_by_external_probes() {
     evidence.inside.clear();
     let verdict = judge(&evidence);
     assert_passes(&verdict);
-    let told = verdict.fault.weakness.unwrap();
+    let weakness = verdict.fault.weakness.unwrap();
     assert!(
-        told.starts_with("the page cache survives; every node"),
-        "{told}"
+        weakness.starts_with("the page cache survives; every node"),
+        "{weakness}"
     );
 
     evidence.run.inside.clear();
@@ -171,6 +171,6 @@ fn a_long_command_is_no_long_outage() {
     }
     let verdict = judge(&evidence);
     assert_passes(&verdict);
-    let seen = &verdict.probes[&Probe::NewConnection];
-    assert!((300.0..1000.0).contains(&seen.outage_ms), "{seen:?}");
+    let report = &verdict.probes[&Probe::NewConnection];
+    assert!((300.0..1000.0).contains(&report.outage_ms), "{report:?}");
 }

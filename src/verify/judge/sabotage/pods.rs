@@ -72,7 +72,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
     is_void_with("the probe pod on w1 stopped", |evidence| {
         evidence
             .inside
-            .retain(|asked| asked.node.as_str() != "w1" || asked.start < FAULT);
+            .retain(|request| request.node.as_str() != "w1" || request.start < FAULT);
     });
     // No probe pods.
     is_void_with("no probe pod", |evidence| evidence.run.inside.clear());
@@ -84,8 +84,8 @@ fn what_pods_depend_on_is_part_of_the_claim() {
 /// Drops this many of one pod's requests, spread over the run.
 fn thin_out(evidence: &mut Evidence, drop: usize) {
     let mut number = 0;
-    evidence.inside.retain(|asked| {
-        let own = asked.node.as_str() == "w1" && asked.of == DNS;
+    evidence.inside.retain(|request| {
+        let own = request.node.as_str() == "w1" && request.of == DNS;
         number += usize::from(own);
         !own || !number.is_multiple_of(3) || number > 3 * drop
     });
@@ -94,11 +94,11 @@ fn thin_out(evidence: &mut Evidence, drop: usize) {
 /// DNS on one node stops responding this many microseconds before the end.
 fn silent_at_the_end(evidence: &mut Evidence, us: u64) {
     let from = Moment(evidence.run.phases.end.0 - us);
-    for asked in pod_requests(evidence, Some("w2"), DNS, ..) {
-        if asked.start >= from {
-            time_out(asked);
-        } else if asked.start.after(Duration::from_millis(100)) >= from {
-            asked.end = from;
+    for request in pod_requests(evidence, Some("w2"), DNS, ..) {
+        if request.start >= from {
+            time_out(request);
+        } else if request.start.after(Duration::from_millis(100)) >= from {
+            request.end = from;
         }
     }
 }
@@ -168,11 +168,11 @@ fn what_pods_may_go_through() {
         // The report counts the named node's requests under load.
         let report = &verdict.inside[&DNS];
         let phases = evidence.run.phases;
-        let asked = evidence.inside.iter().filter(|asked| {
-            (asked.of, &asked.node) == (DNS, &report.node)
-                && (phases.load..phases.end).contains(&asked.start)
+        let requests = evidence.inside.iter().filter(|request| {
+            (request.of, &request.node) == (DNS, &report.node)
+                && (phases.load..phases.end).contains(&request.start)
         });
-        assert_eq!(report.questions, asked.count() as u64, "{name}");
+        assert_eq!(report.questions, requests.count() as u64, "{name}");
     }
     // More than a tenth of half a minute's questions.
     let reason = "cluster DNS: 10 % of the requests from w2 failed or were slow in the worst 30 s of the fault, the limit is 10 %";
@@ -200,7 +200,7 @@ fn what_pods_may_go_through() {
     is_void_with("w1 stopped: 550 of 570 requests", |evidence| {
         evidence
             .inside
-            .retain(|asked| asked.node.as_str() != "w1" || asked.start >= FAULT);
+            .retain(|request| request.node.as_str() != "w1" || request.start >= FAULT);
     });
     // The last good answer came eight seconds before the end.
     fails_with("longest gap of cluster DNS: no end", |evidence| {

@@ -115,6 +115,6 @@ fn a_missed_budget_is_told_in_seconds() {
     let verdict = judged(|evidence| {
         evidence.run.budgets_ms.insert(Budget::WriteOutage, 1200);
     });
-    let told = "outage of writes: 1.21 s, the budget is 1.2 s";
-    assert_eq!(verdict.reasons, [told]);
+    let expected = "outage of writes: 1.21 s, the budget is 1.2 s";
+    assert_eq!(verdict.reasons, [expected]);
 }

@@ -34,7 +34,7 @@ fn begun(scheduled: u64, start: u64) -> Sample {
 
 #[test]
 fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
-    let told = |number: u64, late: u64, by: u64| {
+    let reason = |number: u64, late: u64, by: u64| {
         let turns = (0..number).map(|turn| turn * 50_000);
         let begun = turns.zip(0..).map(|(turn, nth)| match nth < late {
             true => begun(turn, turn + by),
@@ -44,17 +44,17 @@ fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
         low_load(Probe::Read, &samples, LOAD, PHASES).map(|void| void.to_string())
     };
     let low = |what: &str| Some(format!("the load was too low: {what}"));
-    assert_eq!(told(90, 0, 0), None);
+    assert_eq!(reason(90, 0, 0), None);
     assert_eq!(
-        told(89, 0, 0),
+        reason(89, 0, 0),
         low("only 89 of 100 requests (reads) started")
     );
-    assert_eq!(told(100, 10, 250_001), None);
+    assert_eq!(reason(100, 10, 250_001), None);
     assert_eq!(
-        told(100, 11, 250_001),
+        reason(100, 11, 250_001),
         low("11 of 100 requests (reads) started over 250 ms late")
     );
-    assert_eq!(told(100, 100, 250_000), None);
+    assert_eq!(reason(100, 100, 250_000), None);
     // A sample scheduled exactly at the end does not count.
     let mut samples: Vec<_> = (0..89)
         .map(|turn| begun(turn * 50_000, turn * 50_000))
@@ -65,16 +65,16 @@ fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
 
 #[test]
 fn a_pause_of_over_a_second_is_a_stall() {
-    let told = |pause: u64| {
+    let reason = |pause: u64| {
         let after = (500_000 + pause..5_000_000).step_by(500_000);
         let starts = [0, 500_000].into_iter().chain(after);
         let samples: Vec<_> = starts.map(|start| begun(start, start)).collect();
         stalled(Probe::Read, &samples, PHASES, Moment(2_000_000)).map(|void| void.to_string())
     };
-    assert_eq!(told(1_000_000), None);
-    let told = told(1_200_000).unwrap();
+    assert_eq!(reason(1_000_000), None);
+    let reason = reason(1_200_000).unwrap();
     let expected = "the load generator stalled: no request (reads) started for 1.20 s, from 1.5 s before the fault";
-    assert_eq!(told, expected);
+    assert_eq!(reason, expected);
 }
 
 #[test]

@@ -5,20 +5,20 @@ use crate::fixture::{domain, node, observed};
 use crate::judge::surroundings::interference;
 
 /// The good run with only these events, at milliseconds from the fault.
-fn seen(events: &[(i64, Occurrence)]) -> Evidence {
+fn run_with(events: &[(i64, Occurrence)]) -> Evidence {
     let mut evidence = evidence();
     let at = |ms: i64| Moment(FAULT.0.saturating_add_signed(ms * 1000));
-    let seen = events
+    let events = events
         .iter()
         .map(|(ms, what)| observed(at(*ms), what.clone()));
-    evidence.events = seen.collect();
+    evidence.events = events.collect();
     evidence
 }
 
 #[test]
 fn a_fault_lasts_until_it_is_reverted() {
-    let told = |kind: &str, events: &[(i64, Occurrence)]| {
-        let mut evidence = seen(events);
+    let reasons = |kind: &str, events: &[(i64, Occurrence)]| {
+        let mut evidence = run_with(events);
         kind.clone_into(&mut evidence.run.fault.kind);
         texts(&interference(&evidence))
     };
@@ -44,7 +44,7 @@ fn a_fault_lasts_until_it_is_reverted() {
             "" => Vec::new(),
             when => not_last(&format!("started {when}")),
         };
-        assert_eq!(told(kind, &[(ms, what)]), expected, "{case}");
+        assert_eq!(reasons(kind, &[(ms, what)]), expected, "{case}");
     }
     // Once NotReady, a node without its link must stay NotReady.
     for ((ms, name, ready), (ready_ms, ready_name), expected) in [
@@ -64,19 +64,19 @@ fn a_fault_lasts_until_it_is_reverted() {
             "" => Vec::new(),
             when => not_last(&format!("was Ready again {when}")),
         };
-        assert_eq!(told("link-down", &[first, second]), expected, "{case}");
+        assert_eq!(reasons("link-down", &[first, second]), expected, "{case}");
     }
     // A reset node returns by itself.
     let back = [(12_000, node("m2", "False")), (20_000, node("m2", "True"))];
-    assert_eq!(told("reset", &back), [""; 0]);
-    assert_eq!(told("power-cut", &back).len(), 1);
+    assert_eq!(reasons("reset", &back), [""; 0]);
+    assert_eq!(reasons("power-cut", &back).len(), 1);
 }
 
 /// Each of several targets is checked separately, and none is a bystander.
 #[test]
 fn several_may_be_hit_at_once() {
-    let told = |events: &[(i64, Occurrence)]| {
-        let mut evidence = seen(events);
+    let reasons = |events: &[(i64, Occurrence)]| {
+        let mut evidence = run_with(events);
         evidence.run.fault.others = vec!["m3".parse().unwrap()];
         (
             texts(&interference(&evidence)),
@@ -91,18 +91,18 @@ fn several_may_be_hit_at_once() {
         lost("m2", 9000),
         lost("m3", 9100),
     ];
-    assert_eq!(told(&both), (Vec::new(), Vec::new()));
+    assert_eq!(reasons(&both), (Vec::new(), Vec::new()));
     let [revived, back] = [
         (12_000, domain("m3", "started", true)),
         (20_000, node("m3", "True")),
     ];
-    let (interfered, _) = told(&[&both[..], &[revived, back]].concat());
+    let (interfered, _) = reasons(&[&both[..], &[revived, back]].concat());
     assert_eq!(interfered.len(), 2, "{interfered:?}");
     assert!(
         interfered.iter().all(|why| why.contains("m3")),
         "{interfered:?}"
     );
-    let (_, stood_by) = told(&[&both[..], &[lost("m1", 9000)]].concat());
+    let (_, stood_by) = reasons(&[&both[..], &[lost("m1", 9000)]].concat());
     assert!(stood_by[0].starts_with("m1 was not hit"), "{stood_by:?}");
 }
 
@@ -125,14 +125,14 @@ fn a_change_to_another_node_is_interference() {
             "" => Vec::new(),
             what => vec![format!("something else changed the cluster: {what}")],
         };
-        assert_eq!(texts(&interference(&seen(&[(ms, what)]))), expected);
+        assert_eq!(texts(&interference(&run_with(&[(ms, what)]))), expected);
     }
 }
 
 /// w3 has joined meanwhile.
 #[test]
 fn a_bystander_is_told_once_with_what_it_became_first() {
-    let found = bystanders(&seen(&[
+    let found = bystanders(&run_with(&[
         (-1, node("w1", "Unknown")),
         (0, node("w2", "Unknown")),
         (1000, node("w2", "False")),
@@ -140,8 +140,8 @@ fn a_bystander_is_told_once_with_what_it_became_first() {
         (2500, node("w3", "False")),
         (3000, node("w1", "True")),
     ]));
-    let told = "w2 was not hit but became NotReady (Ready=Unknown 0.0 s after the fault)";
-    assert_eq!(texts(&found), [told]);
+    let expected = "w2 was not hit but became NotReady (Ready=Unknown 0.0 s after the fault)";
+    assert_eq!(texts(&found), [expected]);
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn hitting_every_node_notes_that_pods_were_not_measured() {
 /// The matrix grades a run by the kinds of its reasons. Verdicts of release 0.1.0 have only their wording.
 #[test]
 fn reasons_are_classified_by_kind_and_released_ones_by_wording() {
-    let mut evidence = seen(&[(0, node("w2", "Unknown"))]);
+    let mut evidence = run_with(&[(0, node("w2", "Unknown"))]);
     evidence.run.tester.stolen_share = 0.3;
     let mut reworded = judge(&evidence);
     let mut released = serde_json::to_value(&reworded).unwrap();
