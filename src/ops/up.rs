@@ -1,5 +1,6 @@
 //! `regent up`: checks the host, the servers and the change, builds the image, and reconciles the cluster.
 
+mod checks;
 mod conversion;
 mod driver;
 mod host;
@@ -17,16 +18,16 @@ use regent_infra::lab::access::{self, AccessStatus};
 use regent_infra::lab::egress::HostProxy;
 use regent_infra::lab::{Lab, LabPaths, Record};
 use regent_infra::provider::Capabilities;
-use regent_infra::site::{Overrides, SkippableCheck};
-use regent_model::config::{Connect, DriverChoice, KubernetesVersion, Machine};
+use regent_infra::site::Overrides;
+use regent_model::config::{Connect, DriverChoice, DriverDecision, KubernetesVersion, Machine};
 use regent_model::name::NodeName;
-use regent_model::plan::{Plan, difference};
+use regent_model::plan::Plan;
 use regent_reconcile::{self as reconcile, Preview, ReconcileError, ReconcileProgress, UpOptions};
 
 use super::limits::{self, Screened};
 use super::{
     BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
-    on_own_thread, ownership, servers,
+    ownership, servers,
 };
 use crate::ops;
 use crate::ops::cluster_file::ClusterFile;
@@ -90,116 +91,159 @@ pub(crate) enum UpError {
 
 /// Makes the cluster match `cluster.yaml`, or previews that. The calling thread ends up in the lab's network.
 pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
-    let (file, is_new) = read_file(session, &options)?;
-    let (plan, driver) = (file.plan, file.driver);
-    let paths = session.paths(&plan.cluster);
-    session.frontend.file_warnings(&file.warnings);
-    session.require_own_lab(&plan.cluster)?;
-    ownership::require_root_for(&plan)?;
-    if !options.dry_run {
-        servers::record_ssh_settings(session, &paths, &plan)?;
+    let up = Up::prepare(session, options)?;
+    if let Some(outcome) = up.screen()? {
+        return Ok(outcome);
     }
-    let conversions = Conversions::new(&paths, plan, file.converted)?;
-    let plan = conversions.before();
-    let mut lost = known_nodes(&plan, options.accept_data_loss)?;
-    lost.extend(lost_servers::forget(
-        session,
-        &paths,
-        &plan,
-        options.lost_servers,
-    )?);
-    lost_servers::require_replaced_to_answer(session, &paths, &plan)?;
-    let progress = ReconcileProgress {
-        lost: lost.clone(),
-        backup: options.backup.is_some(),
-        removed_apis: options.accept_removed_apis,
-        ..ReconcileProgress::default()
-    };
-    let on_servers = Capabilities::of(&plan).existing_servers;
-    let applied = |wanted: &Plan, changed: bool| -> Result<Outcome, CommandError> {
-        let (added, access) = access::finish(&paths, wanted)?;
-        Ok(Outcome::Applied {
-            changed: added || changed,
-            access,
-            on_servers,
+    checks::run(&up)?;
+    if up.dry_run {
+        return up.preview().map(Outcome::Preview);
+    }
+    let outcome = up.converge().map_err(|error| up.explain(error))?;
+    up.clean_up()?;
+    up.grant_access(outcome == reconcile::Outcome::Changed)
+}
+
+/// What the phases of one `up` share.
+struct Up<'a> {
+    session: &'a Session<'a>,
+    paths: LabPaths,
+    /// The file's plan, without its `conversions`.
+    plan: Plan,
+    conversions: Conversions,
+    /// Whether the lab does not exist yet.
+    is_new: bool,
+    choice: DriverChoice,
+    driver: DriverDecision,
+    dry_run: bool,
+    accepted: UpOptions,
+    overrides: Overrides,
+    backup: Option<BackupSource>,
+}
+
+impl<'a> Up<'a> {
+    /// Reads the file. If the cluster is this user's, records new SSH settings and lost servers.
+    fn prepare(session: &'a Session<'a>, options: Options) -> Result<Self, CommandError> {
+        let (file, is_new) = read_file(session, &options)?;
+        let paths = session.paths(&file.plan.cluster);
+        session.frontend.file_warnings(&file.warnings);
+        session.require_own_lab(&file.plan.cluster)?;
+        ownership::require_root_for(&file.plan)?;
+        if !options.dry_run {
+            servers::record_ssh_settings(session, &paths, &file.plan)?;
+        }
+        let conversions = Conversions::new(&paths, file.plan, file.converted)?;
+        let plan = conversions.before();
+        let given_up = known_nodes(&plan, options.accept_data_loss)?;
+        let forgotten = lost_servers::forget(session, &paths, &plan, options.lost_servers)?;
+        lost_servers::require_replaced_to_answer(session, &paths, &plan)?;
+        Ok(Self {
+            session,
+            paths,
+            plan,
+            conversions,
+            is_new,
+            choice: file.choice,
+            driver: file.driver,
+            dry_run: options.dry_run,
+            accepted: UpOptions {
+                lost: &given_up | &forgotten,
+                removed_apis: options.accept_removed_apis,
+                renewal: options.renew,
+            },
+            overrides: options.overrides,
+            backup: options.backup,
         })
-    };
-    let asked = (progress.clone(), &options.overrides);
-    match limits::screen_up(session, &paths, &plan, asked, options.dry_run)? {
-        Screened::Proceed => {}
-        Screened::Unchanged => return applied(&plan, false),
-        Screened::Refused(refusals) if options.dry_run => {
-            return Ok(Outcome::Preview(Preview {
+    }
+
+    /// Returns the outcome at once if an adopted cluster needs no change, or rules this one out.
+    fn screen(&self) -> Result<Option<Outcome>, CommandError> {
+        let consent = (self.progress(), &self.overrides);
+        match limits::screen_up(self.session, &self.paths, &self.plan, consent, self.dry_run)? {
+            Screened::Proceed => Ok(None),
+            Screened::Unchanged => self.grant_access(false).map(Some),
+            Screened::Refused(refusals) if self.dry_run => Ok(Some(Outcome::Preview(Preview {
                 rounds: Vec::new(),
                 refusals,
                 settings: Vec::new(),
-            }));
+            }))),
+            Screened::Refused(refusals) => Err(ReconcileError::Refused(refusals).into()),
         }
-        Screened::Refused(refusals) => return Err(ReconcileError::Refused(refusals).into()),
-    }
-    servers::check_new(session, &paths, &plan)?;
-    conversions.check_servers(session)?;
-    host::check(session, &plan, is_new)?;
-    ops::check(&paths, &session.store, &plan)?;
-    access::check(&paths, &plan, &session.events)?;
-    if !Capabilities::of(&plan).existing_servers {
-        let (driver, reason) = (driver.driver, &driver.reason);
-        session
-            .events
-            .note(format!("using the {driver} driver: {reason}"));
     }
 
-    if options.dry_run {
-        let later = conversions.preview(session, &paths, &options.overrides)?;
-        let mut steps = preview(session, &paths, &plan, progress, options.overrides)?;
-        for Preview {
-            rounds,
-            mut refusals,
-            ..
-        } in later
-        {
-            steps.rounds.extend(rounds);
-            refusals.retain(|refusal| !steps.refusals.contains(refusal));
-            steps.refusals.extend(refusals);
+    /// The steps towards the plan, followed by those of the conversions.
+    fn preview(&self) -> Result<Preview, CommandError> {
+        let conversions = self.conversions.preview(self)?;
+        let mut steps = steps_towards(self, &self.plan, self.progress())?;
+        for mut later in conversions {
+            steps.rounds.extend(later.rounds);
+            later.refusals.retain(|it| !steps.refusals.contains(it));
+            steps.refusals.extend(later.refusals);
         }
-        return Ok(Outcome::Preview(steps));
+        Ok(steps)
     }
-    host::require_services(&plan)?;
-    let accepted = UpOptions {
-        lost,
-        removed_apis: options.accept_removed_apis,
-        renewal: options.renew,
-    };
-    let backup = options.backup.as_ref();
-    let left = match backup {
-        Some(_) => INTERRUPTED_WITH_BACKUP,
-        None => {
-            preflight_before_build(session, &paths, &plan, &accepted, &options.overrides)?;
-            INTERRUPTED
+
+    /// Applies the plan, and any conversions.
+    fn converge(&self) -> Result<reconcile::Outcome, CommandError> {
+        match self.conversions.is_empty() {
+            true => self.apply_plan(),
+            false => self.conversions.run(self),
         }
-    };
-    let wanted = plan.clone();
-    let consent = (&accepted, options.overrides);
-    let outcome = match conversions.is_empty() {
-        true => apply(session, &paths, plan, consent, backup, left),
-        false => conversions.run(session, &paths, consent, backup, left),
-    };
-    let is_first_choice = is_new && !on_servers && file.choice == DriverChoice::Auto;
-    let outcome = outcome.map_err(|error| match (error, rollback_version(&paths)) {
-        (CommandError::Reconcile(error), _)
-            if is_first_choice && matches!(*error, ReconcileError::Boot { .. }) =>
-        {
-            UpError::NoBoot(error).into()
+    }
+
+    fn apply_plan(&self) -> Result<reconcile::Outcome, CommandError> {
+        let (plan, backup) = (self.plan.clone(), self.backup.as_ref());
+        let left = backup.map_or(INTERRUPTED, |_| INTERRUPTED_WITH_BACKUP);
+        let consent = (&self.accepted, self.overrides.clone());
+        apply(self.session, &self.paths, plan, consent, backup, left)
+    }
+
+    /// Marks a failure that another driver or a rollback could resolve.
+    fn explain(&self, error: CommandError) -> CommandError {
+        let is_first_choice =
+            self.is_new && !self.on_servers() && self.choice == DriverChoice::Auto;
+        match (error, rollback_version(&self.paths)) {
+            (CommandError::Reconcile(error), _)
+                if is_first_choice && matches!(*error, ReconcileError::Boot { .. }) =>
+            {
+                UpError::NoBoot(error).into()
+            }
+            (error, Some(previous)) => {
+                let error = Box::new(error);
+                UpError::DuringUpgrade { error, previous }.into()
+            }
+            (error, None) => error,
         }
-        (error, Some(previous)) => {
-            let error = Box::new(error);
-            UpError::DuringUpgrade { error, previous }.into()
+    }
+
+    fn clean_up(&self) -> Result<(), CommandError> {
+        Lab::converts(&self.paths, None)?;
+        ops::store::finish_building(self.session);
+        Ok(())
+    }
+
+    /// Sets up the host's access to the cluster, and returns the result of `up`.
+    fn grant_access(&self, changed: bool) -> Result<Outcome, CommandError> {
+        let (added, access) = access::finish(&self.paths, &self.plan)?;
+        Ok(Outcome::Applied {
+            changed: added || changed,
+            access,
+            on_servers: self.on_servers(),
+        })
+    }
+
+    fn progress(&self) -> ReconcileProgress {
+        ReconcileProgress {
+            lost: self.accepted.lost.clone(),
+            backup: self.backup.is_some(),
+            removed_apis: self.accepted.removed_apis,
+            ..ReconcileProgress::default()
         }
-        (error, None) => error,
-    })?;
-    Lab::converts(&paths, None)?;
-    ops::store::finish_building(session);
-    applied(&wanted, outcome == reconcile::Outcome::Changed)
+    }
+
+    fn on_servers(&self) -> bool {
+        Capabilities::of(&self.plan).existing_servers
+    }
 }
 
 /// Reads the file, and returns whether its lab is new. A new lab must also fit into this host's memory.
@@ -235,50 +279,6 @@ fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool)
     Ok((file, true))
 }
 
-/// Runs the preflight of a changed plan before its image is built, which can take minutes.
-fn preflight_before_build(
-    session: &Session,
-    paths: &LabPaths,
-    wanted: &Plan,
-    accepted: &UpOptions,
-    overrides: &Overrides,
-) -> Result<(), CommandError> {
-    let Some(record) = Record::read(paths)? else {
-        let mut refusals = reconcile::preflight::check_new_cluster(wanted);
-        refusals.retain(|_| !overrides.skip.contains(&SkippableCheck::Flags));
-        return match refusals.is_empty() {
-            true => Ok(()),
-            false => Err(ReconcileError::Refused(refusals).into()),
-        };
-    };
-    if record
-        .plan
-        .is_none_or(|now| difference(&now, wanted).is_empty())
-    {
-        return Ok(());
-    }
-    on_own_thread(|| {
-        // `apply` starts a stopped lab, and reports a busy one.
-        let Ok(opened) = ops::open(paths, LockMode::Change) else {
-            return Ok(());
-        };
-        let (known, parts) = (opened.known(wanted), opened.parts());
-        let screened = session.on_lab(opened.lab, known, parts, async |mut site| {
-            site.overrides = overrides.clone();
-            let screened = reconcile::screen(&site, wanted, accepted);
-            session.or_interrupt(NOTHING_CHANGED, screened).await
-        });
-        match screened {
-            Ok(Err(error @ (ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)))) => {
-                Err(error.into())
-            }
-            Err(error) if error.is_interrupted() => Err(error),
-            // The lab's libvirt may be dead. `apply` restarts it, and then runs the preflight itself.
-            _ => Ok(()),
-        }
-    })
-}
-
 /// Builds the image, locks the lab at `paths` and reconciles its cluster to `plan`.
 ///
 /// If no node has etcd data, etcd starts from `backup`. `left` is the hint after an interrupt. The calling thread
@@ -309,25 +309,18 @@ pub(crate) fn apply(
         })??
     };
     HostProxy::record(paths, &plan, &session.events)?;
-    session.on_lab(
-        Arc::new(lab),
-        plan,
-        image.parts.clone(),
-        async |mut site| {
-            site.overrides = overrides;
-            let up = async {
-                match backup {
-                    None => reconcile::up(&site, &image, accepted).await,
-                    backup => {
-                        let restored =
-                            reconcile::restore(&site, &image, &accepted.lost, backup).await;
-                        restored.map(|restored| restored.outcome)
-                    }
-                }
-            };
-            Ok(session.or_interrupt(left, up).await??)
-        },
-    )
+    let parts = image.parts.clone();
+    session.on_lab(Arc::new(lab), plan, parts, async |mut site| {
+        site.overrides = overrides;
+        let up = async {
+            if backup.is_none() {
+                return reconcile::up(&site, &image, accepted).await;
+            }
+            let restored = reconcile::restore(&site, &image, &accepted.lost, backup).await?;
+            Ok(restored.outcome)
+        };
+        Ok(session.or_interrupt(left, up).await??)
+    })
 }
 
 /// The Kubernetes version that an unfinished upgrade can still be rolled back to.
@@ -340,18 +333,17 @@ fn rollback_version(paths: &LabPaths) -> Option<KubernetesVersion> {
 }
 
 /// The steps that `up` would take towards `wanted`.
-fn preview(
-    session: &Session,
-    paths: &LabPaths,
+fn steps_towards(
+    up: &Up,
     wanted: &Plan,
     progress: ReconcileProgress,
-    overrides: Overrides,
 ) -> Result<Preview, CommandError> {
+    let Up { session, paths, .. } = up;
     match ops::open(paths, LockMode::Look) {
         Ok(opened) => {
             let (known, parts) = (opened.known(wanted), opened.parts());
             session.on_lab(opened.lab, known, parts, async |mut site| {
-                site.overrides = overrides;
+                site.overrides = up.overrides.clone();
                 let preview = reconcile::preview(&site, wanted, progress);
                 Ok(session.or_interrupt(NOTHING_CHANGED, preview).await??)
             })

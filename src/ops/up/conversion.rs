@@ -6,13 +6,13 @@
 use std::net::Ipv4Addr;
 
 use regent_infra::lab::{Conversion, Lab, LabPaths, Record};
-use regent_infra::site::Overrides;
 use regent_model::plan::derive::{ServerConflict, with_containers, without_server};
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 use regent_reconcile::{Action, Outcome, Preview, ReconcileProgress, UpOptions};
 
-use super::{INTERRUPTED, apply, preflight_before_build, preview};
-use crate::ops::{BackupSource, CommandError, Session, on_own_thread, servers};
+use super::checks::preflight_before_build;
+use super::{INTERRUPTED, Up, apply, steps_towards};
+use crate::ops::{CommandError, Session, on_own_thread, servers};
 
 /// The conversions that `cluster.yaml` asks for.
 #[derive(Debug)]
@@ -80,33 +80,21 @@ impl Conversions {
 
     /// Runs the preflight of every removal before the first change. Also fills the store, so that no server waits for
     /// a download without its node.
-    fn prepare(
-        &self,
-        session: &Session,
-        paths: &LabPaths,
-        (accepted, overrides): (&UpOptions, &Overrides),
-    ) -> Result<(), CommandError> {
+    fn prepare(&self, up: &Up) -> Result<(), CommandError> {
         for &address in &self.addresses {
-            let without = without_server(&self.before(), address);
-            preflight_before_build(session, paths, &without, accepted, overrides)?;
+            preflight_before_build(up, &without_server(&up.plan, address))?;
         }
-        session
-            .image_for_up(paths, &self.wanted, accepted.renewal, false)
+        up.session
+            .image_for_up(&up.paths, &self.wanted, up.accepted.renewal, false)
             .map(drop)
     }
 
     /// Returns the steps and refusals of each conversion, as if it were the first.
-    pub(super) fn preview(
-        &self,
-        session: &Session,
-        paths: &LabPaths,
-        overrides: &Overrides,
-    ) -> Result<Vec<Preview>, CommandError> {
+    pub(super) fn preview(&self, up: &Up) -> Result<Vec<Preview>, CommandError> {
         let of = |node: &NodePlan| {
-            let without = without_server(&self.before(), node.address);
+            let without = without_server(&up.plan, node.address);
             let progress = ReconcileProgress::default();
-            let mut steps =
-                on_own_thread(|| preview(session, paths, &without, progress, overrides.clone()))?;
+            let mut steps = on_own_thread(|| steps_towards(up, &without, progress))?;
             let (old, new) = (node.role.node_name(node.number), || node.name.clone());
             for round in &mut steps.rounds {
                 round.retain(|action| action.node() == Some(&old));
@@ -126,22 +114,16 @@ impl Conversions {
     }
 
     /// Applies the file's other changes as [`apply`] does, and then converts the nodes.
-    pub(super) fn run(
-        &self,
-        session: &Session,
-        paths: &LabPaths,
-        (accepted, overrides): (&UpOptions, Overrides),
-        backup: Option<&BackupSource>,
-        left: &str,
-    ) -> Result<Outcome, CommandError> {
-        self.prepare(session, paths, (accepted, &overrides))?;
+    pub(super) fn run(&self, up: &Up) -> Result<Outcome, CommandError> {
+        let (session, paths, accepted) = (up.session, &up.paths, &up.accepted);
+        self.prepare(up)?;
         // This would bring back a container node that has begun to leave.
-        if !self.is_resumed || backup.is_some() || accepted.renewal || !accepted.lost.is_empty() {
-            let consent = (accepted, overrides.clone());
-            on_own_thread(|| apply(session, paths, self.before(), consent, backup, left))?;
+        if !self.is_resumed || up.backup.is_some() || accepted.renewal || !accepted.lost.is_empty()
+        {
+            on_own_thread(|| up.apply_plan())?;
         }
         let bring = |plan: Plan| {
-            let options = (&UpOptions::default(), overrides.clone());
+            let options = (&UpOptions::default(), up.overrides.clone());
             on_own_thread(|| apply(session, paths, plan, options, None, INTERRUPTED))
         };
         for (done, node) in (1..).zip(self.nodes()) {

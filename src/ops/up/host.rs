@@ -5,8 +5,8 @@ use regent_infra::provider::{Capabilities, examine_host};
 use regent_model::config::Connect;
 use regent_model::plan::Plan;
 
-use super::UpError;
-use crate::ops::{CommandError, NOTHING_CHANGED, Session};
+use super::{Up, UpError};
+use crate::ops::{CommandError, NOTHING_CHANGED};
 
 /// The part of the host's setup that is incomplete.
 #[derive(Debug, Clone, Copy)]
@@ -19,31 +19,25 @@ pub(crate) enum HostSetup {
     StateDirectory,
 }
 
-pub(super) fn check(session: &Session, plan: &Plan, is_new: bool) -> Result<(), CommandError> {
-    check_programs(session, plan)?;
-    require(
-        Vec::from_iter(mount_in_a_lab(session, plan)),
-        HostSetup::StateDirectory,
-    )?;
-    if is_new && has_local_disks(plan) {
-        require(
-            vec![host_checks::overlay(&session.state)],
-            HostSetup::StateDirectory,
-        )?;
-    }
-    Ok(())
+pub(super) fn keeps_mounts(up: &Up) -> Result<(), CommandError> {
+    require(mount_in_a_lab(up), HostSetup::StateDirectory)
+}
+
+pub(super) fn supports_overlays(up: &Up) -> Result<(), CommandError> {
+    let is_needed = up.is_new && has_local_disks(&up.plan);
+    let finding = is_needed.then(|| host_checks::overlay(&up.session.state));
+    require(finding, HostSetup::StateDirectory)
 }
 
 /// Makes sure that container nodes can have Services. That may load a kernel module, so a dry run leaves it out.
-pub(super) fn require_services(plan: &Plan) -> Result<(), UpError> {
-    let has_containers = Capabilities::of(plan).local_containers;
-    let finding = has_containers.then(|| host_checks::for_services(true));
-    require(Vec::from_iter(finding), HostSetup::Labs)
+pub(super) fn supports_services(up: &Up) -> Result<(), CommandError> {
+    let is_needed = !up.dry_run && Capabilities::of(&up.plan).local_containers;
+    let finding = is_needed.then(|| host_checks::for_services(true));
+    require(finding, HostSetup::Labs)
 }
 
 /// Reports a mounted directory that `regent down` would delete with its lab.
-fn mount_in_a_lab(session: &Session, plan: &Plan) -> Option<Finding> {
-    let paths = session.paths(&plan.cluster);
+fn mount_in_a_lab(Up { paths, plan, .. }: &Up) -> Option<Finding> {
     let labs = paths.root().parent()?.canonicalize_utf8().ok()?;
     let mut mounts = plan.nodes.iter().flat_map(|node| &node.mounts);
     let path = &mounts.find(|it| it.host_path.starts_with(&labs))?.host_path;
@@ -57,7 +51,7 @@ fn has_local_disks(plan: &Plan) -> bool {
     Capabilities::of(plan).local_containers
 }
 
-fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
+pub(super) fn has_programs(Up { session, plan, .. }: &Up) -> Result<(), CommandError> {
     if Capabilities::of(plan).existing_servers {
         // `servers::check_new` has checked them.
         return Ok(());
@@ -70,27 +64,27 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
         require(host_checks::for_labs(), HostSetup::Labs)?;
     }
     if plan.network.egress {
-        require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
+        require([host_checks::for_egress(true)], HostSetup::Labs)?;
     }
-    require(
-        host_checks::for_planned_machines(plan),
-        HostSetup::VirtualMachines,
-    )?;
-    Ok(())
+    let findings = host_checks::for_planned_machines(plan);
+    require(findings, HostSetup::VirtualMachines)
 }
 
 /// Fails at the first finding that reports something missing.
-fn require(findings: Vec<Finding>, setup: HostSetup) -> Result<(), UpError> {
-    findings
-        .into_iter()
-        .try_for_each(|finding| match finding.state {
-            State::Missing { what, mend: remedy } => Err(UpError::Host {
+fn require(
+    findings: impl IntoIterator<Item = Finding>,
+    setup: HostSetup,
+) -> Result<(), CommandError> {
+    for finding in findings {
+        if let State::Missing { what, mend: remedy } = finding.state {
+            return Err(CommandError::Up(UpError::Host {
                 what,
                 remedy,
                 setup,
-            }),
-            State::Fine { .. } | State::Doubtful { .. } => Ok(()),
-        })
+            }));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
