@@ -8,7 +8,7 @@ use serde_json::json;
 use super::args::output;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::backup::{self, Saved};
+use crate::ops::backup;
 
 /// Back up etcd and the cluster's keys
 ///
@@ -30,21 +30,15 @@ pub struct Backup {
 
 impl Backup {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let Saved {
-            file,
-            bytes,
-            node,
-            backup,
-            is_kept,
-            is_restorable,
-        } = backup::run(&context.session(), self.out)?;
-        let on_node = is_kept.then_some(&backup.path);
+        let saved = backup::run(&context.session(), self.out)?;
+        let (file, node, backup) = (saved.file, saved.node, saved.backup);
+        let on_node = saved.is_kept.then_some(&backup.path);
         let copy = on_node.map(|path| format!("; {node} keeps a copy in {path}"));
         context.done(
             &format!(
                 "{file}: etcd up to revision {}, {}{}\n",
                 backup.revision,
-                mebibytes(bytes),
+                mebibytes(saved.bytes),
                 copy.unwrap_or_default()
             ),
             &json!({
@@ -52,10 +46,10 @@ impl Backup {
                 "revision": backup.revision,
                 "kubernetes": backup.kubernetes,
                 "sha256": backup.sha256,
-                "bytes": bytes,
+                "bytes": saved.bytes,
                 "node": node,
                 "onNode": on_node,
-                "restorable": is_restorable,
+                "restorable": saved.is_restorable,
             }),
         )
     }

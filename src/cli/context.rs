@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::time::Instant;
 
 use camino::Utf8Path;
 use regent_model::config::{Diagnostics, Machine};
@@ -10,11 +11,12 @@ use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
 use regent_reconcile::{Preview, ReconcileError};
 use serde::Serialize;
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::args::Global;
 use super::failure::{Failure, Outcome};
-use super::show::{Show, colours};
+use super::show::{Show, colours, duration};
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{Frontend, LockMode, Session};
 
@@ -90,6 +92,18 @@ impl Context {
         Ok(Outcome::Done)
     }
 
+    /// Like [`done`](Self::done), with the time since `start`: after the `line`, or as the object's `seconds`.
+    pub(super) fn done_since(
+        &self,
+        start: Instant,
+        line: &str,
+        mut object: Value,
+    ) -> Result<Outcome, Failure> {
+        let elapsed = start.elapsed();
+        object["seconds"] = elapsed.as_secs_f64().into();
+        self.done(&format!("{line} ({})\n", duration(elapsed)), &object)
+    }
+
     /// Writes output that is the same with and without `--json`, such as a schema.
     ///
     /// # Errors
@@ -112,7 +126,7 @@ impl Context {
         preview: &Preview,
         result: &impl serde::Serialize,
     ) -> Result<Outcome, Failure> {
-        self.print(&self.show.led(&preview.to_string()), result)?;
+        self.print(&self.show.add_flags(&preview.to_string()), result)?;
         match preview.refusals.is_empty() {
             true => Ok(Outcome::Done),
             false => Err(ReconcileError::Refused(preview.refusals.clone()).into()),

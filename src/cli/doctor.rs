@@ -85,10 +85,7 @@ impl Doctor {
             return check_host(context);
         };
         context.print(&table(&findings), &findings)?;
-        Ok(match count_missing(&findings) {
-            0 => Outcome::Done,
-            _ => Outcome::NotPassed,
-        })
+        Ok(Outcome::of(count_missing(&findings) == 0))
     }
 }
 
@@ -103,19 +100,16 @@ fn show_cluster(context: &Context, mut findings: Vec<ClusterFinding>) -> Result<
     };
     context.print(&cluster_table(&findings, limit), &findings)?;
     let is_missing = |it: &ClusterFinding| matches!(it.finding.state, State::Missing { .. });
-    Ok(super::verify::outcome(!findings.iter().any(is_missing)))
+    Ok(Outcome::of(!findings.iter().any(is_missing)))
 }
 
 /// The table with at most `limit` predictions of each kind, each followed by its command.
 fn cluster_table(findings: &[ClusterFinding], limit: usize) -> String {
     let (mut text, mut counts) = (String::new(), BTreeMap::<&str, usize>::new());
-    for ClusterFinding {
-        finding,
-        prediction,
-    } in findings
-    {
+    for entry in findings {
+        let finding = &entry.finding;
         let row = table(std::slice::from_ref(finding));
-        let Some(prediction) = prediction else {
+        let Some(prediction) = &entry.prediction else {
             text += &row;
             continue;
         };
@@ -136,11 +130,9 @@ fn cluster_table(findings: &[ClusterFinding], limit: usize) -> String {
 }
 
 fn check_host(context: &Context) -> Result<Outcome, Failure> {
-    let doctor::HostReport {
-        mut findings,
-        remote,
-    } = doctor::host(&context.session())?;
-    findings.extend(remote.map(remote_host_finding));
+    let report = doctor::host(&context.session())?;
+    let mut findings = report.findings;
+    findings.extend(report.remote.map(remote_host_finding));
     context.print(&table(&findings), &findings)?;
     match count_missing(&findings) {
         0 => Ok(Outcome::Done),
@@ -173,8 +165,8 @@ fn table(findings: &[Finding]) -> String {
     for Finding { subject, state } in findings {
         let (mark, what, remedy) = match state {
             State::Fine { what } => ("ok", what, None),
-            State::Doubtful { what, mend } => ("doubtful", what, Some(mend)),
-            State::Missing { what, mend } => ("missing", what, Some(mend)),
+            State::Doubtful { what, mend: remedy } => ("doubtful", what, Some(remedy)),
+            State::Missing { what, mend: remedy } => ("missing", what, Some(remedy)),
         };
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{mark:<9} {subject:<18} {what}");

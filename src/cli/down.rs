@@ -8,7 +8,6 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use super::show::duration;
 use crate::ops::down;
 
 /// Delete the cluster and its data
@@ -41,10 +40,7 @@ impl Down {
             confirmed: self.i_know_this_is,
         };
         let name = down::run(&context.session(), options)?;
-        let elapsed = start.elapsed();
-        context.done(
-            &format!("`{name}` is removed ({})\n", duration(elapsed)),
-            &json!({ "down": name, "seconds": elapsed.as_secs_f64() }),
-        )
+        let line = format!("`{name}` is removed");
+        context.done_since(start, &line, json!({ "down": name }))
     }
 }

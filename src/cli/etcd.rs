@@ -33,29 +33,24 @@ Examples:
 
 impl Etcd {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        match self.verb {
-            Verb::Defrag => defrag(context),
-        }
+        let Verb::Defrag = self.verb;
+        let (members, alarms) = etcd::defragment(&context.session())?;
+        let bytes: u64 = members
+            .iter()
+            .map(|member| member.before.saturating_sub(member.after))
+            .sum();
+        let cleared = match alarms {
+            0 => String::new(),
+            1 => ", 1 alarm cleared".to_owned(),
+            alarms => format!(", {alarms} alarms cleared"),
+        };
+        context.done(
+            &format!(
+                "defragmented {} members, freed {}{cleared}\n",
+                members.len(),
+                mebibytes(bytes)
+            ),
+            &json!({ "members": members, "alarmsEnded": alarms }),
+        )
     }
-}
-
-fn defrag(context: &Context) -> Result<Outcome, Failure> {
-    let (members, alarms) = etcd::defragment(&context.session())?;
-    let bytes: u64 = members
-        .iter()
-        .map(|member| member.before.saturating_sub(member.after))
-        .sum();
-    let cleared = match alarms {
-        0 => String::new(),
-        1 => ", 1 alarm cleared".to_owned(),
-        alarms => format!(", {alarms} alarms cleared"),
-    };
-    context.done(
-        &format!(
-            "defragmented {} members, freed {}{cleared}\n",
-            members.len(),
-            mebibytes(bytes)
-        ),
-        &json!({ "members": members, "alarmsEnded": alarms }),
-    )
 }

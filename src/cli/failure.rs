@@ -32,6 +32,12 @@ pub enum Outcome {
     Program(u8),
 }
 
+impl Outcome {
+    pub(super) fn of(passed: bool) -> Self {
+        if passed { Self::Done } else { Self::NotPassed }
+    }
+}
+
 /// The kinds of failure; each has its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -125,10 +131,9 @@ impl Failure {
             lines.push(failure.summary());
             hints.extend(failure.hints);
         }
-        let mut seen = BTreeSet::new();
-        hints.retain(|hint| seen.insert(hint.clone()));
-        let failure = Self::operation(by_cause(lines).join("\n"));
-        hints.into_iter().fold(failure, Self::hint)
+        let mut unique = BTreeSet::new();
+        hints.retain(|hint| unique.insert(hint.clone()));
+        Self::operation(by_cause(lines).join("\n")).with_hints(hints)
     }
 
     /// The user interrupted the command. `left` describes the state that remains.
@@ -140,6 +145,13 @@ impl Failure {
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hints.push(hint.into());
+        self
+    }
+
+    /// Adds several hints.
+    #[must_use]
+    pub(super) fn with_hints(mut self, hints: impl IntoIterator<Item = String>) -> Self {
+        self.hints.extend(hints);
         self
     }
 
@@ -164,16 +176,16 @@ impl Failure {
 
     /// Adds the failure's flags to every command in `line`.
     fn with_flags(&self, line: &str) -> String {
-        led(line, &self.flags)
+        add_flags(line, &self.flags)
     }
 
     /// The hints with the flags added. A hint may be a bare command, without backticks.
     fn hints_with_flags(&self) -> Vec<String> {
-        let led = |hint: &String| match hint.strip_prefix("regent ") {
+        let flagged = |hint: &String| match hint.strip_prefix("regent ") {
             Some(command) => format!("regent{} {command}", self.flags),
             None => self.with_flags(hint),
         };
-        self.hints.iter().map(led).collect()
+        self.hints.iter().map(flagged).collect()
     }
 
     /// The diagnostics with the flags added to their hints.
@@ -267,12 +279,12 @@ impl From<io::Error> for Failure {
 /// Inserts `flags`, which start with a space, into every `regent` command in backticks.
 ///
 /// A command that starts with `-f` already names its lab, as in the output of a command that ran under load.
-pub(super) fn led(text: &str, flags: &str) -> String {
+pub(super) fn add_flags(text: &str, flags: &str) -> String {
     let mut commands = text.split("`regent ");
     let before = commands.next().unwrap_or_default().to_owned();
-    commands.fold(before, |led, command| match command.starts_with("-f ") {
-        true => led + "`regent " + command,
-        false => led + "`regent" + flags + " " + command,
+    commands.fold(before, |text, command| match command.starts_with("-f ") {
+        true => text + "`regent " + command,
+        false => text + "`regent" + flags + " " + command,
     })
 }
 

@@ -85,7 +85,7 @@ impl Init {
         }
         text += &context
             .show
-            .led(&format!("wrote {path}; next: `regent up`\n"));
+            .add_flags(&format!("wrote {path}; next: `regent up`\n"));
         context.done(&text, &result)
     }
 }

@@ -60,7 +60,8 @@ impl StopRequest {
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        let hang_up = match is_ignored(&own_status(), SignalKind::hangup()) {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let hang_up = match is_ignored(&status, SignalKind::hangup()) {
             true => None,
             false => Some(signal(SignalKind::hangup())?),
         };
@@ -92,17 +93,11 @@ impl Signals {
 
 /// Whether `output` is a pipe or socket whose other end is closed.
 fn has_no_reader(output: BorrowedFd<'_>) -> bool {
-    let mut asked = [PollFd::from_borrowed_fd(output, PollFlags::empty())];
-    let at_once = Timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
+    let mut fds = [PollFd::from_borrowed_fd(output, PollFlags::empty())];
+    let at_once = Timespec::default();
     // If polling fails, assume that it is open.
-    let answered = poll(&mut asked, Some(&at_once)).unwrap_or(0);
-    answered > 0
-        && asked[0]
-            .revents()
-            .intersects(PollFlags::ERR | PollFlags::HUP)
+    let answered = poll(&mut fds, Some(&at_once)).unwrap_or(0);
+    answered > 0 && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// Whether the text of `/proc/PID/stat` shows the process in its terminal's foreground group.
@@ -112,10 +107,6 @@ fn is_in_foreground(stat: &str) -> bool {
     let mut fields = rest.split_whitespace().skip(2);
     let (own, foreground) = (fields.next(), fields.nth(2));
     own.is_some() && own == foreground
-}
-
-fn own_status() -> String {
-    std::fs::read_to_string("/proc/self/status").unwrap_or_default()
 }
 
 /// Whether the text of `/proc/PID/status` says that the process ignores a signal.
@@ -155,7 +146,7 @@ pub(super) fn forward_signals_to(child: &Child) {
 }
 
 async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
-    let mut asked = false;
+    let mut is_stopping = false;
     loop {
         let request = signals.next().await;
         if let Some(program) = PROGRAM.get() {
@@ -166,7 +157,7 @@ async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
             }
             continue;
         }
-        if request == StopRequest::HungUp && asked {
+        if request == StopRequest::HungUp && is_stopping {
             continue;
         }
         if request == StopRequest::BrokenPipe {
@@ -176,13 +167,13 @@ async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
             }
             continue;
         }
-        if asked {
+        if is_stopping {
             print_notice(
                 "interrupted again: exiting now; nodes, an active fault or an unfinished step may remain, so check `regent status`",
             );
             end(INTERRUPTED);
         }
-        asked = true;
+        is_stopping = true;
         if !quiet {
             print_notice("interrupted: cleaning up (interrupt again to exit at once)");
         }
@@ -229,8 +220,9 @@ fn print_notice(line: &'static str) {
 mod tests {
     use super::*;
 
+    /// SIGHUP
     #[test]
-    fn case_sighup_is_heard_unless_whoever_started_us_ignores_it() {
+    fn sighup_is_handled_unless_the_parent_ignores_it() {
         let status =
             |mask: &str| format!("Name:\tregent\nSigBlk:\t0\nSigIgn:\t{mask}\nSigCgt:\t0\n");
         let hang_up = SignalKind::hangup();

@@ -1,11 +1,9 @@
 //! `regent node`: one subcommand for each fault of the catalogue, and those that revert faults.
 
-use std::str::FromStr;
-
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use regent_infra::fault::{Fault, Parameter};
-use regent_model::name::{NameError, NodeName};
+use regent_model::name::NodeName;
 use serde_json::json;
 
 use super::context::Context;
@@ -51,7 +49,7 @@ enum Verb {
 #[derive(Debug, Args)]
 struct Target {
     /// Name of the node, such as m1, w2 or lb1; master1 means m1
-    node: NodeArg,
+    node: NodeName,
 }
 
 /// The subcommand of a fault.
@@ -143,18 +141,6 @@ impl FromArgMatches for Injection {
     }
 }
 
-/// A node's name as the user typed it. [`ops::resolve_node`] turns `master1` into `m1`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NodeArg(pub(super) NodeName);
-
-impl FromStr for NodeArg {
-    type Err = NameError;
-
-    fn from_str(text: &str) -> Result<Self, NameError> {
-        text.parse().map(Self)
-    }
-}
-
 impl Node {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let (node, operation) = self.operation();
@@ -173,7 +159,7 @@ impl Node {
             Verb::Heal(target) => (target, NodeOperation::Heal),
             Verb::Inject(Injection { target, fault }) => (target, NodeOperation::Inject(fault)),
         };
-        (target.node.0, operation)
+        (target.node, operation)
     }
 }
 
@@ -243,7 +229,6 @@ mod tests {
     #[test]
     fn master_and_worker_are_long_names() {
         let meant = |text: &str, nodes: &[&str]| {
-            let arg: NodeArg = text.parse().unwrap();
             let plan = regent_model::fixture::planned(|_| {});
             let adopted = |name: &&str| regent_model::plan::NodePlan {
                 name: name.parse().unwrap(),
@@ -251,7 +236,7 @@ mod tests {
                 ..plan.nodes[0].clone()
             };
             let nodes: Vec<_> = nodes.iter().map(adopted).collect();
-            ops::resolve_node(arg.0, &nodes).to_string()
+            ops::resolve_node(text.parse().unwrap(), &nodes).to_string()
         };
         for (text, name) in [
             ("master2", "m2"),
@@ -267,6 +252,6 @@ mod tests {
         let adopted = ["worker1", "w1"];
         assert_eq!(meant("worker1", &adopted), "worker1");
         assert_eq!(meant("w1", &adopted), "w1");
-        "m 1".parse::<NodeArg>().unwrap_err();
+        "m 1".parse::<NodeName>().unwrap_err();
     }
 }

@@ -10,6 +10,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
 use crate::ops::power::{self, Switched};
+use crate::ops::{CommandError, Session};
 
 /// Shut a lab down, and keep its data
 ///
@@ -50,44 +51,42 @@ struct LabName {
 }
 
 impl LabName {
-    fn given(self) -> Option<ClusterName> {
-        self.cluster.or(self.name)
+    /// Stops or starts the lab. `verb` is the JSON key; `done` and `unchanged` end a sentence about the lab.
+    fn switch(
+        self,
+        context: &Context,
+        operation: fn(&Session, Option<ClusterName>) -> Result<Switched, CommandError>,
+        verb: &str,
+        [done, unchanged]: [&str; 2],
+    ) -> Result<Outcome, Failure> {
+        let began = Instant::now();
+        let Switched { name, changed } = operation(&context.session(), self.cluster.or(self.name))?;
+        let elapsed = began.elapsed();
+        let text = match changed {
+            true => format!("the lab `{name}` {done} ({})\n", duration(elapsed)),
+            false => format!("the lab `{name}` {unchanged}\n"),
+        };
+        let value = json!({ verb: name, "changed": changed, "seconds": elapsed.as_secs_f64() });
+        context.done(&text, &value)
     }
 }
 
 impl Stop {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let began = Instant::now();
-        let Switched { name, changed } = power::stop(&context.session(), self.lab.given())?;
-        let elapsed = began.elapsed();
-        let text = match changed {
-            true => format!(
-                "the lab `{name}` is stopped, and keeps its data ({})\n",
-                duration(elapsed)
-            ),
-            false => format!("the lab `{name}` was already stopped\n"),
-        };
-        let value = json!({ "stop": name, "changed": changed, "seconds": elapsed.as_secs_f64() });
-        context.done(&text, &value)
+        let texts = ["is stopped, and keeps its data", "was already stopped"];
+        self.lab.switch(context, power::stop, "stop", texts)
     }
 }
 
 impl Start {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let began = Instant::now();
         if !context.global.verbose {
             context.show.group_into_phases();
         }
-        let Switched { name, changed } = power::start(&context.session(), self.lab.given())?;
-        let elapsed = began.elapsed();
-        let text = match changed {
-            true => format!(
-                "the lab `{name}` is running and healthy ({})\n",
-                duration(elapsed)
-            ),
-            false => format!("the lab `{name}` was already running, and is healthy\n"),
-        };
-        let value = json!({ "start": name, "changed": changed, "seconds": elapsed.as_secs_f64() });
-        context.done(&text, &value)
+        let texts = [
+            "is running and healthy",
+            "was already running, and is healthy",
+        ];
+        self.lab.switch(context, power::start, "start", texts)
     }
 }

@@ -9,7 +9,6 @@ use super::any_cluster::AnyCluster;
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use super::verify::outcome;
 use crate::ops;
 
 /// Measure the API outage of any cluster while you work on it
@@ -75,6 +74,6 @@ impl Probe {
         let (access, labels) = (self.cluster.access(), self.labels.into_iter().collect());
         let probed = ops::probe::run(&context.session(), access, &watched, budget, labels)?;
         context.print(&verify::went_through(&probed), &probed)?;
-        Ok(outcome(probed.reasons.is_empty()))
+        Ok(Outcome::of(probed.reasons.is_empty()))
     }
 }

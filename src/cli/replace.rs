@@ -9,7 +9,6 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
-use super::show::duration;
 use crate::ops::replace;
 
 /// Recreate a node with an empty disk
@@ -45,10 +44,7 @@ impl Replace {
             return context.print_preview(replace::preview(&session, self.node, overrides)?);
         }
         let name = replace::run(&session, self.node, overrides)?;
-        let elapsed = start.elapsed();
-        context.done(
-            &format!("recreated {name} ({})\n", duration(elapsed)),
-            &json!({ "node": name, "replaced": true, "seconds": elapsed.as_secs_f64() }),
-        )
+        let result = json!({ "node": name, "replaced": true });
+        context.done_since(start, &format!("recreated {name}"), result)
     }
 }

@@ -47,13 +47,7 @@ pub struct Restore {
 pub(super) struct AcceptDataLoss {
     /// Nodes whose etcd data is permanently lost
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
-    accept_data_loss: Vec<NodeName>,
-}
-
-impl AcceptDataLoss {
-    pub(super) fn nodes(self) -> Vec<NodeName> {
-        self.accept_data_loss
-    }
+    pub(super) accept_data_loss: Vec<NodeName>,
 }
 
 /// The options that name a backup and its key.
@@ -82,7 +76,7 @@ impl Restore {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let start = Instant::now();
         let options = restore::Options {
-            accept_data_loss: self.data_loss.nodes(),
+            accept_data_loss: self.data_loss.accept_data_loss,
             backup: self.from.source(),
         };
         if self.dry_run {

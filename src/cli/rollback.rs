@@ -8,7 +8,6 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
-use super::show::duration;
 use crate::ops::rollback;
 
 /// Undo an `up` that failed or was interrupted
@@ -29,10 +28,7 @@ impl Rollback {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let start = Instant::now();
         rollback::run(&context.session(), self.preflight.overrides())?;
-        let elapsed = start.elapsed();
-        context.done(
-            &format!("the cluster is rolled back ({})\n", duration(elapsed)),
-            &json!({ "rollback": true, "seconds": elapsed.as_secs_f64() }),
-        )
+        let result = json!({ "rollback": true });
+        context.done_since(start, "the cluster is rolled back", result)
     }
 }

@@ -71,7 +71,7 @@ fn authorities(context: &Context) -> Result<Outcome, Failure> {
     };
     let new = authorities.new.join(", ");
     let text = format!("all certificates are signed by new CAs ({new}); {old}\n");
-    context.done(&context.show.led(&text), &json!(authorities))
+    context.done(&context.show.add_flags(&text), &json!(authorities))
 }
 
 fn secrets_key(context: &Context) -> Result<Outcome, Failure> {
@@ -97,5 +97,5 @@ fn service_account_key(
         None => "the old key is removed".to_owned(),
     };
     let text = format!("tokens are signed by key{}; {old}\n", signed.key);
-    context.done(&context.show.led(&text), &json!(signed))
+    context.done(&context.show.add_flags(&text), &json!(signed))
 }

@@ -116,17 +116,14 @@ fn list(context: &Context) -> Result<Outcome, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8Path;
     use regent_infra::lab::{self, LabPaths};
 
     use super::*;
 
-    /// The hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
+    /// SECRETS: the hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
     #[test]
-    fn case_secrets_a_damaged_snapshot_is_not_taken_for_the_lab() {
-        let scratch = tempfile::tempdir().unwrap();
-        let lab = Utf8Path::from_path(scratch.path()).unwrap();
-        let lab = LabPaths::new(lab, &"demo".parse().unwrap());
+    fn a_damaged_snapshot_is_not_taken_for_the_lab() {
+        let (_directory, lab) = lab::fixture::scratch();
         let name = "then".parse().unwrap();
         let kept = LabPaths::new(&lab::Snapshot::path(&lab, &name), lab.cluster());
         std::fs::create_dir_all(kept.root()).unwrap();

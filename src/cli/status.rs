@@ -23,8 +23,7 @@ pub struct Status {}
 impl Status {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let report = ops::status::run(&context.session())?;
-        context.print(&context.show.led(&text(&report)), &report)?;
-        Ok(Outcome::Done)
+        context.done(&context.show.add_flags(&text(&report)), &report)
     }
 }
 
@@ -193,7 +192,7 @@ pub(super) fn columns<const N: usize>(rows: &[[String; N]]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::failure::led;
+    use crate::cli::failure::add_flags;
 
     /// A command that is copied from the status must act on the same lab.
     #[test]
@@ -219,7 +218,7 @@ mod tests {
             access: Default::default(),
             source: None,
         };
-        let output = led(&text(&report), " -f edge.yaml");
+        let output = add_flags(&text(&report), " -f edge.yaml");
         for command in [
             "`regent -f edge.yaml kubectl delete node w9`",
             "(regent node pause m1 -f edge.yaml); `regent -f edge.yaml node resume m1`",

@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use camino::Utf8PathBuf;
 use clap::{Args, Subcommand};
-use regent_model::config::{BinaryCache, ValueError};
+use regent_model::config::BinaryCache;
 use regent_model::event::mebibytes;
-use regent_store::Checked;
 
+use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::ops::store;
-use crate::ops::store_transfer::{self, Transfer};
+use crate::ops::store_transfer::{Transfer, export, import, pull, push};
 
 /// Manage the store of built and downloaded artifacts
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ Examples:
   regent store push registry.example.com/regent-cache")]
     Push {
         /// A repository of an OCI registry [default: the first of `caches` in cluster.yaml]
-        #[arg(value_parser = cache)]
+        #[arg(value_parser = spelt::<BinaryCache>)]
         cache: Option<BinaryCache>,
     },
     /// Download what the cluster needs from a binary cache, without building
@@ -72,7 +72,7 @@ Examples:
   regent store pull registry.example.com/regent-cache")]
     Pull {
         /// A repository of an OCI registry [default: `caches` in cluster.yaml]
-        #[arg(value_parser = cache)]
+        #[arg(value_parser = spelt::<BinaryCache>)]
         cache: Option<BinaryCache>,
     },
     /// Write what the cluster needs into one file, and pin its hashes
@@ -97,6 +97,7 @@ Examples:
 
 impl Store {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
+        let session = context.session();
         match self.verb {
             Verb::Build { check: false } => build(context),
             Verb::Build { check: true } => check(context),
@@ -104,29 +105,15 @@ impl Store {
             Verb::List { images: true } => list_images(context),
             Verb::Verify => verify(context),
             Verb::Gc => collect(context),
-            Verb::Push { cache } => {
-                let pushed = store_transfer::push(&context.session(), cache)?;
-                report(context, "pushed", &pushed)
-            }
-            Verb::Pull { cache } => {
-                let pulled = store_transfer::pull(&context.session(), cache)?;
-                report(context, "pulled", &pulled)
-            }
-            Verb::Export { bundle } => {
-                let exported = store_transfer::export(&context.session(), &bundle)?;
-                report(context, "exported", &exported)
-            }
+            Verb::Push { cache } => report(context, "pushed", &push(&session, cache)?),
+            Verb::Pull { cache } => report(context, "pulled", &pull(&session, cache)?),
+            Verb::Export { bundle } => report(context, "exported", &export(&session, &bundle)?),
             Verb::Import { bundle } => {
-                let imported =
-                    store_transfer::import(&context.session(), bundle, context.global.locked)?;
+                let imported = import(&session, bundle, context.global.locked)?;
                 report(context, "imported", &imported)
             }
         }
     }
-}
-
-fn cache(text: &str) -> Result<BinaryCache, String> {
-    text.parse().map_err(|error: ValueError| error.in_full())
 }
 
 fn report(context: &Context, verb: &str, transfer: &Transfer) -> Result<Outcome, Failure> {
@@ -158,12 +145,9 @@ fn check(context: &Context) -> Result<Outcome, Failure> {
     let checked = store::check_reproducible(&context.session())?;
     let mut text = String::new();
     let mut differing = 0;
-    for Checked {
-        path,
-        first_difference,
-    } in &checked
-    {
-        let _ = match first_difference {
+    for part in &checked {
+        let path = &part.path;
+        let _ = match &part.first_difference {
             None => writeln!(text, "same      {path}"),
             Some(entry) => {
                 differing += 1;
@@ -194,10 +178,8 @@ fn list_images(context: &Context) -> Result<Outcome, Failure> {
     let all = store::list_images(&context.session())?;
     let mut text = String::new();
     for it in &all {
-        let (size, private) = (
-            mebibytes(it.bytes),
-            if it.private { "  private" } else { "" },
-        );
+        let size = mebibytes(it.bytes);
+        let private = if it.private { "  private" } else { "" };
         let _ = writeln!(text, "{size:>13}  {}@{}{private}", it.image, it.digest);
     }
     context.done(&text, &all)
@@ -206,14 +188,9 @@ fn list_images(context: &Context) -> Result<Outcome, Failure> {
 fn verify(context: &Context) -> Result<Outcome, Failure> {
     let findings = store::verify(&context.session())?;
     let mut text = String::new();
-    let mut damaged = 0;
+    let damaged = findings.iter().filter(|finding| !finding.sound).count();
     for finding in &findings {
-        let word = if finding.sound {
-            "ok"
-        } else {
-            damaged += 1;
-            "damaged"
-        };
+        let word = if finding.sound { "ok" } else { "damaged" };
         let _ = writeln!(text, "{word:<8} {}", finding.path);
     }
     let layers = store::verify_images(&context.session())?;

@@ -94,7 +94,7 @@ impl Up {
         }
         let options = up::Options {
             dry_run: self.dry_run,
-            accept_data_loss: self.data_loss.nodes(),
+            accept_data_loss: self.data_loss.accept_data_loss,
             lost_servers: self.lost,
             accept_removed_apis: self.accept_removed_apis,
             renew: self.renew,
@@ -129,6 +129,6 @@ impl Up {
         if !access.is_empty() {
             object["access"] = json!(access);
         }
-        context.done(&context.show.led(&text), &object)
+        context.done(&context.show.add_flags(&text), &object)
     }
 }

@@ -17,7 +17,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::ops;
 use crate::ops::verify::matrix::{self, Source};
-use crate::ops::verify::series::{self, Finding};
+use crate::ops::verify::series::{self, SeriesUpdate};
 use crate::ops::verify::{Options, Run};
 
 /// Inject a fault under load, measure the outage, and give a verdict
@@ -141,13 +141,11 @@ impl Verify {
             };
             let (matrix, passed) = matrix::run(&session, &options, &request)?;
             context.print(&matrix.text(), &matrix)?;
-            return Ok(outcome(passed));
+            return Ok(Outcome::of(passed));
         }
         if let Some(command) = &self.during {
-            return show_run(
-                context,
-                &ops::verify::command(&session, &options, command, self.budget)?,
-            );
+            let run = ops::verify::command(&session, &options, command, self.budget)?;
+            return show_run(context, &run);
         }
         let request = series::Request {
             scenario: Scenario {
@@ -158,10 +156,10 @@ impl Verify {
             save: self.save,
             against: self.against,
         };
-        let passed = series::run(&session, &options, request, |finding| match finding {
-            Finding::Run(run) => show_run(context, run).map(drop),
-            Finding::Series(series) => context.print(&format!("\n{}", series.text()), series),
-            Finding::Comparison {
+        let passed = series::run(&session, &options, request, |update| match update {
+            SeriesUpdate::Run(run) => show_run(context, run).map(drop),
+            SeriesUpdate::Series(series) => context.print(&format!("\n{}", series.text()), series),
+            SeriesUpdate::Comparison {
                 regressions,
                 of_checks,
                 slower,
@@ -174,7 +172,7 @@ impl Verify {
                 )
             }
         })?;
-        Ok(outcome(passed))
+        Ok(Outcome::of(passed))
     }
 
     fn matrix_source(&self) -> Option<Source> {
@@ -187,13 +185,6 @@ impl Verify {
             Some(name) if name == "twins" => Source::Twins,
             Some(path) => Source::File(path.clone()),
         })
-    }
-}
-
-pub(super) fn outcome(passed: bool) -> Outcome {
-    match passed {
-        true => Outcome::Done,
-        false => Outcome::NotPassed,
     }
 }
 
@@ -223,5 +214,5 @@ fn show_verdict(
     }
     text += &last_line;
     context.print(&text, verdict)?;
-    Ok(outcome(verdict.verdict == Ruling::Pass))
+    Ok(Outcome::of(verdict.verdict == Ruling::Pass))
 }

@@ -106,8 +106,9 @@ mod tests {
         planned(|spec| spec.kubernetes = version.parse().unwrap())
     }
 
+    /// BACKUP-VERSION
     #[test]
-    fn case_backup_version_steps_lead_back_to_the_current_version() {
+    fn the_steps_lead_back_to_the_current_version() {
         let hints = hints("v1.35.4", &plan("1.37.2"), true);
         assert!(hints[0].starts_with("1. run `regent down`; this deletes"));
         assert_eq!(

@@ -47,7 +47,7 @@ impl From<CommandError> for Failure {
                 .hint("nothing was changed; the previous SSH settings still work, so check the new ones in cluster.yaml"),
             CommandError::ServersNotReady { ref remedies, .. } => {
                 let remedies = remedies.clone();
-                remedies.into_iter().fold(Self::machine(error), Self::hint)
+                Self::machine(error).with_hints(remedies)
             }
             CommandError::Journal(error) => Self::from(*error).hint("run `regent status` to see whether the node is running"),
             CommandError::AdminKubeconfig(error) => Self::operation(error).hint("run `regent up`, which fetches it once the API answers"),
@@ -245,9 +245,6 @@ impl From<VersionMismatch> for Failure {
             plan: &mismatch.plan,
             lab_exists: mismatch.lab_exists,
         };
-        steps
-            .hints()
-            .into_iter()
-            .fold(Self::operation(mismatch.error), Self::hint)
+        Self::operation(mismatch.error).with_hints(steps.hints())
     }
 }

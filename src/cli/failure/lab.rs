@@ -148,9 +148,9 @@ impl From<LabError> for Failure {
 mod tests {
     use super::*;
 
-    /// Users have no copy of a file that only regent writes, so each hint must offer a way that works without one.
+    /// SECRETS: users have no copy of a file that only regent writes, so each hint must offer a way that works without one.
     #[test]
-    fn case_secrets_every_damaged_file_has_a_way_out() {
+    fn every_damaged_file_has_a_way_out() {
         for (path, hint) in [
             ("/state/labs/demo/secrets.json", "restore a copy"),
             (

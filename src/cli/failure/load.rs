@@ -16,7 +16,7 @@ impl From<LoadError> for Failure {
                 Self::usage(message.as_str()).hint(UNCHANGED)
             }
             LoadError::NotFound { local, .. } | LoadError::Pull { local, .. } => {
-                local.into_iter().fold(failed(), Self::hint).hint(UNCHANGED)
+                failed().with_hints(local).hint(UNCHANGED)
             }
             LoadError::Save(file) if file.is_full() => failed()
                 .hint(format!("{UNCHANGED}; free some space, for example with `regent store gc`")),

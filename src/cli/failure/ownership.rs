@@ -29,7 +29,7 @@ impl From<OwnershipError> for Failure {
                 ]
             }
         };
-        hints.into_iter().fold(Self::machine(error), Self::hint)
+        Self::machine(error).with_hints(hints)
     }
 }
 

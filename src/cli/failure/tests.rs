@@ -129,7 +129,7 @@ fn suggested_commands_act_on_the_same_lab() {
     );
     assert!(failure().text().ends_with("hint: regent up\n"));
     let others = "`regent -f /lab/edge.yaml up` resumes";
-    assert_eq!(led(others, " -f edge.yaml"), others);
+    assert_eq!(add_flags(others, " -f edge.yaml"), others);
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
     let wrong = regent_model::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
     let output = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();

@@ -15,7 +15,7 @@ use super::line::line;
 use super::log;
 use super::phases::Phases;
 use super::record::EventLog;
-use crate::cli::failure::led;
+use crate::cli::failure::add_flags;
 
 /// How events are displayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,8 +103,8 @@ impl Show {
     }
 
     /// Adds the lab's flags to every `regent` command in `text`.
-    pub(in crate::cli) fn led(&self, text: &str) -> String {
-        led(text, &self.flags)
+    pub(in crate::cli) fn add_flags(&self, text: &str) -> String {
+        add_flags(text, &self.flags)
     }
 
     /// From now on shows phases instead of single steps. JSON output and the event log are not affected.
@@ -149,16 +149,11 @@ impl Show {
     }
 }
 
-fn with_lab_flags(event: Event, flags: &str) -> Event {
-    match event {
-        Event::Note { text } => Event::Note {
-            text: led(&text, flags),
-        },
-        Event::Warning { text } => Event::Warning {
-            text: led(&text, flags),
-        },
-        other => other,
+fn with_lab_flags(mut event: Event, flags: &str) -> Event {
+    if let Event::Note { text } | Event::Warning { text } = &mut event {
+        *text = add_flags(text, flags);
     }
+    event
 }
 
 fn consume(format: OutputFormat, messages: &Receiver<Message>) {

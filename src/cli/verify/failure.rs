@@ -139,13 +139,9 @@ fn interrupted(evidence: Option<Utf8PathBuf>, unhealed: Vec<(NodeName, String)>)
             "every node that was running is running again; {evidence}"
         ));
     }
-    unhealed
-        .into_iter()
-        .fold(Failure::interrupted(evidence), |failure, (node, why)| {
-            failure.hint(format!(
-                "{node} could not be healed ({why}); run `regent node heal {node}`"
-            ))
-        })
+    let hint =
+        |(node, why)| format!("{node} could not be healed ({why}); run `regent node heal {node}`");
+    Failure::interrupted(evidence).with_hints(unhealed.into_iter().map(hint))
 }
 
 #[cfg(test)]
@@ -153,9 +149,9 @@ mod tests {
     use super::*;
     use crate::cli::failure::Kind;
 
-    /// Every node that could not be healed is named, with the command that heals it.
+    /// SIGHUP: every node that could not be healed is named, with the command that heals it.
     #[test]
-    fn case_sighup_an_interrupted_run_says_what_it_leaves() {
+    fn an_interrupted_run_says_what_it_leaves() {
         let clean = interrupted(Some("evidence/run".into()), vec![]);
         assert_eq!(
             clean.hints(),

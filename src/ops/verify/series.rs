@@ -25,7 +25,7 @@ pub(crate) struct Request {
 }
 
 /// A result that is shown as soon as it is known.
-pub(crate) enum Finding<'a> {
+pub(crate) enum SeriesUpdate<'a> {
     Run(&'a Run),
     /// The summary of several runs.
     Series(&'a Series),
@@ -46,12 +46,12 @@ struct Measured {
     slower: f64,
 }
 
-/// Runs the series, passes each finding to `show`, and returns whether the series passed.
+/// Runs the series, passes each update to `show`, and returns whether the series passed.
 pub(crate) fn run<E>(
     session: &Session<'_>,
     options: &Options,
     mut request: Request,
-    show: impl Fn(Finding<'_>) -> Result<(), E>,
+    show: impl Fn(SeriesUpdate<'_>) -> Result<(), E>,
 ) -> Result<bool, E>
 where
     E: From<VerificationError> + From<CommandError>,
@@ -69,13 +69,13 @@ where
                 continue;
             }
             retries = 0;
-            show(Finding::Run(&run))?;
+            show(SeriesUpdate::Run(&run))?;
             measured.verdicts.push(run.verdict);
         }
         let Measured { verdicts, calibrations, slower } = measured;
         let series = verify::series(&verdicts);
         if times > 1 {
-            show(Finding::Series(&series))?;
+            show(SeriesUpdate::Series(&series))?;
         }
         if request.measures() && series.runs - series.void < times {
             session.events.warn("too many runs were void: there is nothing to save or compare");
@@ -89,7 +89,7 @@ where
         let of_checks = baseline.map(|baseline| baseline.worse_checks(&now, slower)).unwrap_or_default();
         if let Some(regressions) = &regressions {
             warn_of_unmatched_checks(session, baseline)?;
-            show(Finding::Comparison { regressions, of_checks: &of_checks, slower })?;
+            show(SeriesUpdate::Comparison { regressions, of_checks: &of_checks, slower })?;
         }
         let tolerated = request.measures() && series.passed < times && verify::is_bearable(&verdicts);
         if tolerated {
