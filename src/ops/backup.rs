@@ -57,7 +57,7 @@ pub(crate) enum Unbuildable {
 
 /// Makes a backup and writes it to `out`, by default under its own name in the current directory.
 pub(crate) fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, CommandError> {
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     let record = Record::read(&paths)?;
     let running = record.as_ref().and_then(Record::running);
     match running.is_some_and(assembled::is_assembled) {

@@ -22,6 +22,12 @@ use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
 /// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
 
+/// Stands in for `driver: auto` where the driver does not matter.
+pub(super) const ANY_DRIVER: DriverDecision = DriverDecision {
+    driver: Driver::Lxc,
+    reason: String::new(),
+};
+
 /// A valid `cluster.yaml` and its plan.
 #[derive(Debug)]
 pub struct ClusterFile {
@@ -142,10 +148,7 @@ impl ClusterFile {
             }
             auto(&loaded.spec.name).unwrap_or_else(|error| {
                 failed = Some(error);
-                DriverDecision {
-                    driver: Driver::Lxc,
-                    reason: String::new(),
-                }
+                ANY_DRIVER
             })
         });
         if let Some(error) = failed {
@@ -203,8 +206,8 @@ pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
         }
     };
     // A mistyped or contradictory value counts as `refused`.
-    let mut said = top_level_values(&text, "changes").into_iter();
-    let changes = match said.all(|word| word == Consent::Allowed.to_string()) {
+    let mut values = top_level_values(&text, "changes").into_iter();
+    let changes = match values.all(|word| word == Consent::Allowed.to_string()) {
         true => Consent::Allowed,
         false => Consent::Refused,
     };
@@ -226,9 +229,9 @@ fn top_level_values(text: &str, wanted: &str) -> Vec<String> {
     }
     // The file is not valid YAML: fall back to matching lines.
     let named = text.lines().filter_map(|line| {
-        let said = line.strip_prefix(wanted)?.trim_start().strip_prefix(':')?;
-        let said = said.split('#').next()?.trim();
-        Some(said.trim_matches(['"', '\'']).to_owned())
+        let value = line.strip_prefix(wanted)?.trim_start().strip_prefix(':')?;
+        let value = value.split('#').next()?.trim();
+        Some(value.trim_matches(['"', '\'']).to_owned())
     });
     named.collect()
 }
@@ -242,12 +245,13 @@ pub(super) fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
         return Ok(bytes.clone());
     }
     let mut bytes = Vec::new();
+    let limit = config::MAX_BYTES as u64 + 1;
     File::open(path)
-        .and_then(|file| {
-            file.take(config::MAX_BYTES as u64 + 1)
-                .read_to_end(&mut bytes)
-        })
-        .map_err(unreadable(path))?;
+        .and_then(|file| file.take(limit).read_to_end(&mut bytes))
+        .map_err(|source| ClusterFileError::Read {
+            path: path.to_owned(),
+            source,
+        })?;
     if !path.is_file() {
         pipes().insert(path.to_owned(), bytes.clone());
     }
@@ -262,46 +266,32 @@ fn error_count(diagnostics: &Diagnostics) -> String {
     }
 }
 
-fn unreadable(path: &Utf8Path) -> impl FnOnce(io::Error) -> ClusterFileError {
-    let path = path.to_owned();
-    move |source| ClusterFileError::Read { path, source }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::fixture::scratch;
 
-    fn auto(_: &ClusterName) -> Result<DriverDecision, LabError> {
-        Ok(DriverDecision {
-            driver: Driver::Lxc,
-            reason: String::new(),
-        })
+    fn read(file: &Utf8Path) -> Result<ClusterFile, ClusterFileError> {
+        ClusterFile::read(file, &Machine::default(), |_| Ok(ANY_DRIVER))
     }
 
-    fn write(directory: &Utf8Path, name: &str, text: &str) -> Utf8PathBuf {
-        let path = directory.join(name);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, text).unwrap();
-        path
+    fn head_of(text: &str) -> Result<Head, ClusterFileError> {
+        let (_scratch, directory) = scratch(&[("cluster.yaml", text)]);
+        head(&directory.join("cluster.yaml"))
     }
 
     #[test]
     fn manifests_are_relative_to_the_file() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
         let text = "apiVersion: regent/v1\nname: demo\nmanifests: apps\n";
-        let file = write(directory, "cluster.yaml", text);
         let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
-        write(directory, "apps/a.yaml", map);
-        let read = ClusterFile::read(&file, &Machine::default(), auto).unwrap();
+        let (_scratch, directory) = scratch(&[("cluster.yaml", text), ("apps/a.yaml", map)]);
+        let read = read(&directory.join("cluster.yaml")).unwrap();
         assert_eq!(read.plan.manifests, [("a.yaml".to_owned(), map.to_owned())]);
     }
 
     /// `down` and `status` need the name and nothing else.
     #[test]
     fn a_name_is_found_in_a_file_that_is_broken_elsewhere() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
         for text in [
             "apiVersion: regent/v1\nname: demo\n",
             "name: demo\nmanifests: nowhere\ncontrolPlane: {count: 99}\n",
@@ -309,8 +299,7 @@ mod tests {
             "workers:\n\tcount: 2\nname: demo\n",
             "{name: demo}",
         ] {
-            let file = write(directory, "cluster.yaml", text);
-            assert_eq!(head(&file).unwrap().name.as_str(), "demo", "{text}");
+            assert_eq!(head_of(text).unwrap().name.as_str(), "demo", "{text}");
         }
         for text in [
             "",
@@ -319,40 +308,33 @@ mod tests {
             "workers: [\n",
             "- name: demo\n",
         ] {
-            let file = write(directory, "cluster.yaml", text);
-            head(&file).unwrap_err();
+            head_of(text).unwrap_err();
         }
     }
 
     #[test]
     fn a_file_can_be_read_without_its_manifests() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
         let text = "apiVersion: regent/v1\nname: demo\nmanifests: nowhere\n";
-        let file = write(directory, "cluster.yaml", text);
-        let read = ClusterFile::read_alone(&file, &Machine::default(), auto).unwrap();
-        assert_eq!(read.plan.manifests, []);
-        ClusterFile::read(&file, &Machine::default(), auto).unwrap_err();
+        let (_scratch, directory) = scratch(&[("cluster.yaml", text)]);
+        let file = directory.join("cluster.yaml");
+        let alone = ClusterFile::read_alone(&file, &Machine::default(), |_| Ok(ANY_DRIVER));
+        assert_eq!(alone.unwrap().plan.manifests, []);
+        read(&file).unwrap_err();
     }
 
     #[test]
     fn unreadable_files_are_named() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let (_scratch, directory) = scratch(&[]);
         let absent = directory.join("cluster.yaml");
-        let error = ClusterFile::read(&absent, &Machine::default(), auto).unwrap_err();
+        let error = read(&absent).unwrap_err();
         assert_eq!(error.to_string(), format!("cannot read {absent}"));
         let endless = Utf8Path::new("/dev/zero");
-        let error = ClusterFile::read(endless, &Machine::default(), auto).unwrap_err();
+        let error = read(endless).unwrap_err();
         assert!(matches!(error, ClusterFileError::Wrong(_)), "{error}");
     }
 
     #[test]
     fn no_mistake_in_a_file_allows_changes() {
-        let scratch = tempfile::tempdir().unwrap();
-        let file = Utf8Path::from_path(scratch.path())
-            .unwrap()
-            .join("cluster.yaml");
         for (rest, refuses) in [
             ("", false),
             ("changes: allowed\n", false),
@@ -364,16 +346,15 @@ mod tests {
             ("changes: refused\nchanges: refused\n", true),
             ("changes: allowed\nchanges : refused\nworkers: {\n", true),
         ] {
-            std::fs::write(&file, format!("name: demo\n{rest}")).unwrap();
-            assert_ne!(head(&file).unwrap().changes.is_allowed(), refuses, "{rest}");
+            let head = head_of(&format!("name: demo\n{rest}")).unwrap();
+            assert_ne!(head.changes.is_allowed(), refuses, "{rest}");
         }
     }
 
     /// Errors in a referenced path or in the file's encoding have a line and a column.
     #[test]
     fn path_and_encoding_errors_have_a_position() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let (_scratch, directory) = scratch(&[]);
         let begin = "apiVersion: regent/v1\nname: demo\n";
         for (rest, expected) in [
             (
@@ -389,12 +370,12 @@ mod tests {
         ] {
             let file = directory.join("cluster.yaml");
             std::fs::write(&file, [begin.as_bytes(), rest].concat()).unwrap();
-            let error = ClusterFile::read(&file, &Machine::default(), auto).unwrap_err();
-            let ClusterFileError::Wrong(said) = error else {
+            let error = read(&file).unwrap_err();
+            let ClusterFileError::Wrong(diagnostics) = error else {
                 panic!("{error}");
             };
-            let said = said.iter().next().unwrap().to_string();
-            assert!(said.contains(expected), "{expected} in {said}");
+            let message = diagnostics.iter().next().unwrap().to_string();
+            assert!(message.contains(expected), "{expected} in {message}");
             assert_eq!(head(&file).unwrap().name.as_str(), "demo");
         }
     }

@@ -47,7 +47,7 @@ pub(crate) enum CommandError {
     #[error("this command needs root")]
     NotRoot,
     #[error(transparent)]
-    Ownership(#[from] Box<OwnershipError>),
+    Ownership(Box<OwnershipError>),
     #[error(
         "{0} has `changes: refused`, so regent may not change this cluster; nothing was changed"
     )]
@@ -173,16 +173,17 @@ pub(crate) enum CommandError {
 
 /// Implements `From` for variants that box their error.
 macro_rules! from_boxed {
-    ($($variant:ident($error:ty)),+ $(,)?) => {$(
-        impl From<$error> for CommandError {
+    ($outer:ty: $($variant:ident($error:ty)),+ $(,)?) => {$(
+        impl From<$error> for $outer {
             fn from(error: $error) -> Self {
                 Self::$variant(Box::new(error))
             }
         }
     )+};
 }
+pub(super) use from_boxed;
 
-from_boxed!(
+from_boxed!(CommandError:
     Adopt(AdoptError),
     Backup(BackupError),
     ClusterFile(ClusterFileError),
@@ -197,6 +198,7 @@ from_boxed!(
     Node(NodeError),
     NoTwin(NoTwin),
     Ops(OpsError),
+    Ownership(OwnershipError),
     Provider(ProviderError),
     Read(ReadError),
     Reconcile(ReconcileError),

@@ -59,8 +59,8 @@ pub(crate) fn cluster(
     let is_named = access.kubeconfig.is_some()
         || access.context.is_some()
         || std::env::var_os("KUBECONFIG").is_some();
-    let name = session.cluster_name(LockMode::Look).ok();
-    let admin = name.map(|name| session.paths(&name).kubeconfig());
+    let paths = session.own_paths(LockMode::Look).ok();
+    let admin = paths.map(|paths| paths.kubeconfig());
     let admin = admin.filter(|path| path.exists());
     if is_named || admin.is_none() {
         let own = Access {
@@ -115,8 +115,8 @@ async fn examine_api(
     is_managed: bool,
 ) -> Result<Vec<ClusterFinding>, CommandError> {
     let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
-    let seen = availability::look(&kubernetes, &endpoint).await?;
-    let findings = availability::examine_as(&seen, Timestamp::now(), is_managed).into_iter();
+    let observed = availability::look(&kubernetes, &endpoint).await?;
+    let findings = availability::examine_as(&observed, Timestamp::now(), is_managed).into_iter();
     let predictions = availability::predict(&kubernetes).await;
     Ok(findings
         .map(ClusterFinding::from)
@@ -140,15 +140,15 @@ pub(crate) fn servers(
     options: &ServerOptions,
 ) -> Result<Vec<Finding>, CommandError> {
     let inspect = || server_checks::look(options.hosts, options.interface, options.ssh_config);
-    let mut seen = session.wait(NOTHING_CHANGED, inspect())??;
+    let mut observed = session.wait(NOTHING_CHANGED, inspect())??;
     if options.fix {
-        seen = session.wait("fixes that were applied stay in effect", async {
-            match server_checks::fix(&seen, options.ssh_config, &session.events).await {
+        observed = session.wait("fixes that were applied stay in effect", async {
+            match server_checks::fix(&observed, options.ssh_config, &session.events).await {
                 true => inspect().await,
-                false => Ok(seen),
+                false => Ok(observed),
             }
         })??;
     }
-    servers::note_interfaces(session, &seen);
-    Ok(server_checks::examine(&seen))
+    servers::note_interfaces(session, &observed);
+    Ok(server_checks::examine(&observed))
 }

@@ -32,13 +32,8 @@ pub(crate) enum DownError {
 
 /// Removes the lab, and returns its name.
 pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, CommandError> {
-    let Options {
-        name,
-        lost,
-        confirmed,
-    } = options;
-    let by_file = name.is_none() && session.file.is_file();
-    let name = session.selected_name(match name {
+    let by_file = options.name.is_none() && session.file.is_file();
+    let name = session.selected_name(match options.name {
         Some(name) => name,
         None => {
             let head = session
@@ -48,8 +43,8 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, Co
             head.name
         }
     });
-    let is_confirmed = confirmed.is_some();
-    if let Some(confirmed) = confirmed.filter(|confirmed| *confirmed != name) {
+    let is_confirmed = options.confirmed.is_some();
+    if let Some(confirmed) = options.confirmed.filter(|confirmed| *confirmed != name) {
         return Err(DownError::WrongConfirmation { name, confirmed }.into());
     }
     session.require_own_lab(&name)?;
@@ -67,9 +62,9 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, Co
         }
         events.warn(error.summary());
     }
-    let record = Record::read(&paths).ok().flatten();
+    let record = session.readable_record(&name);
     let resolve = |name| resolve_node(name, record.iter().flat_map(Record::nodes));
-    let lost: Vec<_> = lost.into_iter().map(resolve).collect();
+    let lost: Vec<_> = options.lost.into_iter().map(resolve).collect();
     session.blocking("run `regent down` again to finish", move || {
         Lab::down_without(&paths, &lost, is_confirmed, &events)
     })??;

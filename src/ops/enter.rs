@@ -201,12 +201,9 @@ fn image_before_upgrade(
 /// # Errors
 /// When this process does not hold the lab, or the store cannot be written.
 pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsError> {
-    let Record {
-        plan,
-        image: recorded,
-        ..
-    } = lab.record();
-    let running = plan.map(|plan| plan.kubernetes);
+    let record = lab.record();
+    let recorded = record.image;
+    let running = record.plan.map(|plan| plan.kubernetes);
     match recorded.filter(|it| it.has_root() || it.version() == running) {
         // The upgrade records the new version's image when it begins.
         Some(recorded) if recorded.version() != image.version() => {}
@@ -263,6 +260,7 @@ mod tests {
     use regent_store::Store;
 
     use super::*;
+    use crate::ops::fixture;
 
     /// A node recreated at the old version would not start with a flag of the new one. `sort` stands in for etcd.
     #[test]
@@ -274,12 +272,7 @@ mod tests {
         let now = planned(|spec| spec.kubernetes = old);
         let paths = LabPaths::new(state, &now.cluster);
         std::fs::create_dir_all(paths.root()).unwrap();
-        let image = |etcd: &str| NodeImage {
-            root: "/store/root".into(),
-            containerd: "/store/containerd".into(),
-            machine: None,
-            parts: vec![("etcd-3".to_owned(), etcd.into())],
-        };
+        let image = |etcd| fixture::image(&[("etcd-3", etcd)]);
         let mut record = recorded(Some(&now), None);
         record.image = Some(image("/usr/bin/sort"));
         regent_model::file::write_json(&paths.record(), &record).unwrap();
@@ -288,13 +281,8 @@ mod tests {
             spec.kubeadm.extra_args.etcd = [("foo".to_owned(), "2".to_owned())].into();
         });
         let next = image("/store/gone");
-        let error = enter(
-            &paths,
-            &state.join("store"),
-            &wanted,
-            &next,
-            &Events::none(),
-        );
+        let store = state.join("store");
+        let error = enter(&paths, &store, &wanted, &next, &Events::none());
         let error = error.unwrap_err().to_string();
         assert!(
             error.contains(&old.to_string()) && error.contains("--foo"),
@@ -303,9 +291,9 @@ mod tests {
         assert_eq!(Record::read(&paths).unwrap(), Some(record));
     }
 
-    /// Running nodes keep their overlay lower directories and backing files, whatever the current lock file says.
+    /// GC: running nodes keep their overlay lower directories and backing files, whatever the current lock file says.
     #[test]
-    fn case_gc() {
+    fn gc_keeps_images_in_use() {
         let scratch = tempfile::tempdir().unwrap();
         let state = Utf8Path::from_path(scratch.path()).unwrap();
         let store = state.join("store");

@@ -8,6 +8,8 @@ use regent_model::name::{ClusterName, NodeName};
 use regent_reconcile::ReconcileError;
 use regent_store::image::ImageError;
 
+use super::command_error::from_boxed;
+
 /// Why a lab could not be opened, entered or saved. The cluster was not changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -83,11 +85,7 @@ pub enum OpsError {
     },
 }
 
-impl From<FaultError> for OpsError {
-    fn from(error: FaultError) -> Self {
-        Self::Fault(Box::new(error))
-    }
-}
+from_boxed!(OpsError: Fault(FaultError));
 
 /// Names a regent version and its lock file, for messages.
 pub(super) fn describe_builder(regent: &str, lock: Option<&LockFile>) -> String {

@@ -63,6 +63,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
+    use crate::ops::fixture::image;
 
     #[test]
     fn each_component_s_error_line_is_found() {
@@ -90,18 +91,6 @@ mod tests {
         assert_eq!(reason(""), None);
     }
 
-    fn image(parts: &[(&str, &str)]) -> NodeImage {
-        let parts = parts.iter();
-        NodeImage {
-            root: "/store/root".into(),
-            containerd: "/store/containerd".into(),
-            machine: None,
-            parts: parts
-                .map(|(part, path)| ((*part).to_owned(), (*path).into()))
-                .collect(),
-        }
-    }
-
     /// `sort` stands in for etcd: it also parses all flags before it prints its version.
     #[test]
     fn flags_are_checked_by_running_the_binary() {
@@ -110,7 +99,7 @@ mod tests {
             ("etcd-3.7.0", "/usr/bin/sort"),
             ("kubelet-1.37.2", "/store/gone"),
         ]);
-        let asked = |name: &str| {
+        let refusals_of = |name: &str| {
             let plan = planned(|spec| {
                 let flags = BTreeMap::from([(name.to_owned(), "2".to_owned())]);
                 spec.kubeadm.extra_args.kubelet = flags.clone();
@@ -118,8 +107,8 @@ mod tests {
             });
             refused(&image, &plan)
         };
-        assert_eq!(asked("key"), [""; 0]);
-        let refusals = asked("foo");
+        assert_eq!(refusals_of("key"), [""; 0]);
+        let refusals = refusals_of("foo");
         assert!(
             refusals.len() == 1
                 && refusals[0].starts_with("etcd: ")
@@ -128,33 +117,22 @@ mod tests {
         );
     }
 
-    /// Imitates kubelet 1.37.2.
-    const KUBELET: &str = r#"#!/bin/sh
-case "$*" in
-*--version*) exit ;;
-*NoSuchGate*) why='failed to set feature gates from initial flags-based config: unrecognized feature gate: NoSuchGate' ;;
-*) why='failed to load kubelet config file, path: /dev/null/none, error: …' ;;
-esac
-echo "E1223 09:20:17.754828   22394 run.go:72] \"command failed\" err=\"$why\"" >&2
-exit 1
-"#;
-
     /// `kubelet --version` succeeds even with an unknown feature gate.
     #[test]
     fn kubelet_feature_gates_are_checked() {
         let scratch = tempfile::tempdir().unwrap();
         let kubelet = scratch.path().join("kubelet");
-        regent_testing::write_scripts(&[(&kubelet, KUBELET)]);
+        regent_testing::write_scripts(&[(&kubelet, include_str!("flags/fake-kubelet.sh"))]);
         let image = image(&[("kubelet-1.37.2", kubelet.to_str().unwrap())]);
-        let asked = |gate: &str| {
+        let refusals_of = |gate: &str| {
             let plan = planned(|spec| {
                 let flag = ("feature-gates".to_owned(), format!("{gate}=true"));
                 spec.kubeadm.extra_args.kubelet = BTreeMap::from([flag]);
             });
             refused(&image, &plan)
         };
-        assert_eq!(asked("NodeSwap"), [""; 0]);
-        let refusals = asked("NoSuchGate");
+        assert_eq!(refusals_of("NodeSwap"), [""; 0]);
+        let refusals = refusals_of("NoSuchGate");
         assert!(
             refusals.len() == 1 && refusals[0].ends_with("unrecognized feature gate: NoSuchGate"),
             "{refusals:?}"

@@ -3,7 +3,7 @@
 mod disk;
 mod from;
 
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -61,16 +61,11 @@ pub(crate) fn run(
             (template(newest_patch::for_init(), fsync), Vec::new())
         }
     };
-    let mut options = OpenOptions::new();
-    options.write(true);
-    if force {
-        options.create(true).truncate(true);
-    } else {
-        options.create_new(true);
-    }
-    let written = options
-        .open(path)
-        .and_then(|mut file| file.write_all(text.as_bytes()));
+    let file = match force {
+        true => File::create(path),
+        false => File::create_new(path),
+    };
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => exists(),
         _ => CommandError::cannot_write(path)(error),
@@ -102,16 +97,16 @@ fn inspect(
     interface: Option<&str>,
 ) -> Result<Vec<server_checks::Machine>, CommandError> {
     let inspection = server_checks::look(hosts, interface, None);
-    let seen = session.wait(NOTHING_WRITTEN, inspection)??;
-    if !seen.closed.is_empty() {
-        let failures = seen
+    let inspected = session.wait(NOTHING_WRITTEN, inspection)??;
+    if !inspected.closed.is_empty() {
+        let failures = inspected
             .closed
             .iter()
             .map(|(host, why)| format!("{host}: {why}"));
         return Err(InitError::Login(failures.collect()).into());
     }
-    servers::note_interfaces(session, &seen);
-    Ok(seen.machines)
+    servers::note_interfaces(session, &inspected);
+    Ok(inspected.machines)
 }
 
 /// Inspects the servers, and returns a valid file for them.

@@ -21,7 +21,7 @@ pub(crate) enum AdminKubeconfigError {
 
 /// The paths of the session's lab. Warns if its admin kubeconfig has expired.
 pub(crate) fn locate(session: &Session) -> Result<LabPaths, CommandError> {
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     warn_if_expired(session, &paths);
     Ok(paths)
 }

@@ -97,7 +97,7 @@ pub(super) fn require_if_known(
     session: &Session,
     operation: Operation,
 ) -> Result<(), CommandError> {
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     if refuse(&remembered(&paths), operation).is_ok() {
         return Ok(());
     }

@@ -136,11 +136,8 @@ pub(super) fn carry_over(paths: &LabPaths, plan: &mut Plan) {
     let directory = directory(paths);
     plan.images.retain(|archive| !is_in(archive, &directory));
     // The caller reports an unreadable record when it opens the lab.
-    if let Ok(Some(Record {
-        plan: Some(recorded),
-        ..
-    })) = Record::read(paths)
-    {
+    let record = Record::read(paths).ok().flatten();
+    if let Some(recorded) = record.and_then(|record| record.plan) {
         // The lab's directory may have moved.
         let archives = recorded.images.into_iter().filter_map(|archive| {
             let source = directory.join(archive.source.file_name()?);

@@ -17,6 +17,8 @@ pub(crate) mod down;
 mod enter;
 mod error;
 pub(crate) mod etcd;
+#[cfg(test)]
+mod fixture;
 mod flags;
 pub(crate) mod image_cache;
 pub(crate) mod init;

@@ -1,11 +1,11 @@
 //! Finds the newest patch release of Kubernetes that can be had, for `regent lock --update` and `regent init`.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use regent_infra::lab::Record;
 use regent_model::config::{KubernetesVersion, Registries, Source, SourceSettings};
 use regent_model::event::{Events, chain};
 use regent_store::image::{self, Pins, Upstream, build_pins};
@@ -69,9 +69,7 @@ impl Update {
             if file.patch_is_open {
                 minors.entry(file.plan.kubernetes.minor).or_default();
             }
-            let record = Record::read(&session.paths(&file.plan.cluster))
-                .ok()
-                .flatten();
+            let record = session.readable_record(&file.plan.cluster);
             running = record.and_then(|record| Some(image::source_of(&record.image?.parts)));
             settings = file.plan.sources;
         }
@@ -87,25 +85,26 @@ impl Update {
 
     /// Returns the pins that move, by minor version. A lookup that fails is a warning.
     pub(super) fn look_up(&self) -> BTreeMap<String, KubernetesVersion> {
-        let moved = self
-            .minors
-            .iter()
-            .filter_map(|(minor, pin)| match self.newest(*minor) {
-                Ok(newest) => (Some(newest) > *pin).then(|| (newest.minor_version(), newest)),
-                Err(why) => {
-                    self.events.warn(format!(
-                        "the patch release of Kubernetes 1.{minor} stays as it is: {why}"
-                    ));
-                    None
+        let mut moved = BTreeMap::new();
+        for (&minor, &pin) in &self.minors {
+            match self.newest(minor) {
+                Ok(newest) if Some(newest) > pin => {
+                    moved.insert(newest.minor_version(), newest);
                 }
-            });
-        moved.collect()
+                Ok(_) => {}
+                Err(error) => self.events.warn(format!(
+                    "the patch release of Kubernetes 1.{minor} stays as it is: {}",
+                    chain(&*error)
+                )),
+            }
+        }
+        moved
     }
 
-    fn newest(&self, minor: u16) -> Result<KubernetesVersion, String> {
-        let from_proxy = || match build_pins::newest_published(minor, PROXY_TIMEOUT) {
-            Ok(newest) => newest.ok_or_else(|| "the Go module proxy lists no release".to_owned()),
-            Err(error) => Err(chain(&error)),
+    fn newest(&self, minor: u16) -> Result<KubernetesVersion, Box<dyn Error>> {
+        let from_proxy = || {
+            let newest = build_pins::newest_published(minor, PROXY_TIMEOUT)?;
+            Ok(newest.ok_or("the Go module proxy lists no release")?)
         };
         let answer = match self.source {
             Source::Build => return from_proxy(),
@@ -121,7 +120,7 @@ impl Update {
                 answer => answer,
             },
         };
-        answer.map_err(|error| chain(&error))
+        Ok(answer?)
     }
 }
 

@@ -5,11 +5,11 @@ use regent_infra::host::directories::{ROOT_STATE, canonical};
 use regent_infra::host::user::User;
 use regent_infra::lab::{LabPaths, root_registration};
 use regent_infra::provider::Capabilities;
-use regent_model::config::{Driver, DriverDecision, Machine};
+use regent_model::config::Machine;
 use regent_model::name::{ClusterName, NodeName};
 use regent_model::plan::Plan;
 
-use super::cluster_file::ClusterFile;
+use super::cluster_file::{ANY_DRIVER, ClusterFile};
 use super::{CommandError, Session};
 
 /// Why this user cannot work on a cluster.
@@ -29,12 +29,6 @@ pub(crate) enum OwnershipError {
     },
     #[error("the cluster `{}` was created without sudo, and its state is in {}", .0.cluster(), .0.root())]
     OfUser(LabPaths),
-}
-
-impl From<OwnershipError> for CommandError {
-    fn from(error: OwnershipError) -> Self {
-        Box::new(error).into()
-    }
 }
 
 /// Fails if an ordinary user could not create the plan's nodes.
@@ -105,14 +99,8 @@ impl Session<'_> {
 
     /// Whether the file's nodes are on servers. `None` if it cannot be read, or could be read only once.
     fn is_on_servers(&self) -> Option<bool> {
-        let any = |_: &ClusterName| {
-            Ok(DriverDecision {
-                driver: Driver::Lxc,
-                reason: String::new(),
-            })
-        };
         let path = Some(&self.file).filter(|path| path.is_file())?;
-        let file = ClusterFile::read_alone(path, &Machine::default(), any).ok()?;
+        let file = ClusterFile::read_alone(path, &Machine::default(), |_| Ok(ANY_DRIVER)).ok()?;
         Some(Capabilities::of(&file.plan).existing_servers)
     }
 }
@@ -126,18 +114,18 @@ mod tests {
 
     #[test]
     fn only_nodes_that_boot_an_image_need_root() {
-        let said = |user, plan: &Plan| refusal(User(user), plan).map(|error| error.to_string());
+        let message = |user, plan: &Plan| refusal(User(user), plan).map(|error| error.to_string());
         let mut plan = planned(|_| {});
-        assert_eq!(said(0, &plan), None);
-        assert_eq!(said(1000, &plan).unwrap(), "this command needs root");
+        assert_eq!(message(0, &plan), None);
+        assert_eq!(message(1000, &plan).unwrap(), "this command needs root");
         plan.nodes.retain(|node| node.joins());
         for node in &mut plan.nodes {
             node.machine = Some(MachineSpec::new(node.address).reached(&Default::default()));
             node.install = Install::Host;
         }
-        assert_eq!(said(1000, &plan), None);
+        assert_eq!(message(1000, &plan), None);
         plan.nodes[1].install = Install::Container;
         let expected = format!("{} is a container node", plan.nodes[1].name);
-        assert!(said(1000, &plan).unwrap().starts_with(&expected));
+        assert!(message(1000, &plan).unwrap().starts_with(&expected));
     }
 }

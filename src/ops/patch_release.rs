@@ -15,8 +15,7 @@ impl Session<'_> {
     /// Replaces the built-in patch release in the plan of a file that leaves the patch open.
     pub(super) fn choose_patch(&self, file: &mut ClusterFile) -> Result<(), CommandError> {
         if file.patch_is_open {
-            // The commands that need the record report a damaged one.
-            let record = Record::read(&self.paths(&file.plan.cluster)).ok().flatten();
+            let record = self.readable_record(&file.plan.cluster);
             let version = &mut file.plan.kubernetes;
             *version = choose(*version, record.as_ref(), &self.file, Utf8Path::new("."))?;
         }

@@ -9,7 +9,7 @@ use regent_verify::Scenario;
 
 use super::twin::{self, Twin};
 use super::verify::{Refusal, Run, VerificationError, run, target};
-use super::{BackupSource, OpsError, Session};
+use super::{BackupSource, Naming, OpsError, Session};
 
 /// What is rehearsed.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(crate) fn run<T: Send>(
         Subject::Up | Subject::Fault(_) => ("regent up", None),
     };
     // The twin must fit into this machine next to whatever runs here.
-    let file = session.read_file_with(&Machine::observe(), version)?;
+    let file = session.read_file_with(&Machine::observe(), Naming::default(), version)?;
     if !file.converted.is_empty() {
         session.events.warn(
             "a twin has no host nodes, so their conversion is left out; `regent rehearse 'regent replace m1'` takes the same steps",
@@ -105,24 +105,16 @@ pub(crate) fn run<T: Send>(
         // Build the new image now. Under load, the build would distort the measurement.
         session.image(&derive::twin(&wanted)?)?;
     }
-    let Request {
-        budget,
-        out,
-        keep,
-        backup,
-        without_secrets,
-        ..
-    } = request;
-    let backup = backup.as_ref();
+    let (backup, keep, out) = (request.backup.as_ref(), request.keep, &request.out);
     Twin { plan, backup, keep }.run(session, |session, opened| {
         session.on_opened(opened, async |site| {
             if backup.is_some() {
-                let separated = reconcile::part_secrets(&site, without_secrets);
+                let separated = reconcile::part_secrets(&site, request.without_secrets);
                 session.or_interrupt(twin::UNTOUCHED, separated).await??;
             }
             let run = match &fault {
-                Some(fault) => run::fault(session, &site, fault, &out).await?,
-                None => run::command(session, &site, &operation, budget, &out).await?,
+                Some(fault) => run::fault(session, &site, fault, out).await?,
+                None => run::command(session, &site, &operation, request.budget, out).await?,
             };
             Ok(show(&run))
         })

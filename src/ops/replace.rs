@@ -49,7 +49,7 @@ pub(crate) fn preview(
 
 /// Returns an image that can install the host nodes again. After `adopt`, the recorded one may lack those parts.
 fn complete_image(session: &Session) -> Result<Option<NodeImage>, CommandError> {
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     let record = Record::read(&paths)?;
     let plan = record.as_ref().and_then(Record::settled);
     let plan = plan.filter(|plan| plan.hosts().any(|it| it.kind().is_installed_by_regent()));

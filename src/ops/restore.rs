@@ -127,7 +127,7 @@ fn build_missing_image(
     session: &Session,
     options: &Options,
 ) -> Result<Option<NodeImage>, CommandError> {
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     let plan = Record::read(&paths)?.and_then(|record| {
         let is_partial = |plan: &Plan| {
             options.backup.is_some() || record.image.is_none() || plan.hosts().next().is_some()
@@ -141,13 +141,12 @@ fn build_missing_image(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::fixture::scratch;
 
     #[test]
     fn a_mistyped_backup_path_is_reported_early() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
+        let (_scratch, root) = scratch(&[("key.txt", "AGE-SECRET-KEY-1")]);
         let key = root.join("key.txt");
-        fs::write(&key, "AGE-SECRET-KEY-1").unwrap();
         let check = |from: &Utf8Path, identity: &Utf8Path| {
             let backup = BackupSource {
                 from: from.to_owned(),

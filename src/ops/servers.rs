@@ -34,16 +34,12 @@ pub(super) fn check_new(
     let first_balancer =
         plan.load_balancers().next().is_some() && !plan.load_balancers().any(is_recorded);
     let address = plan.network.endpoint;
-    let inspection = inspect(
-        &plan.layout,
-        &new,
-        &members,
-        first_balancer.then_some(address),
-    );
+    let new_address = first_balancer.then_some(address);
+    let inspection = inspect(&plan.layout, &new, &members, new_address);
     let inspection = join(inspection, server_checks::host_obstacles(plan, &new));
     let (inspected, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
-    let (seen, address_in_use) = inspected?;
-    note_interfaces(session, &seen);
+    let (servers, address_in_use) = inspected?;
+    note_interfaces(session, &servers);
     let (mut problems, mut remedies) = (Vec::new(), Vec::new());
     if address_in_use {
         problems.push(format!(
@@ -53,11 +49,8 @@ pub(super) fn check_new(
             "set `loadBalancer.address` to a free address; a load balancer will take it".to_owned(),
         );
     }
-    require_ready(
-        session,
-        [server_checks::obstacles(&seen, plan), of_hosts].concat(),
-        (problems, remedies),
-    )
+    let findings = [server_checks::obstacles(&servers, plan), of_hosts].concat();
+    require_ready(session, findings, (problems, remedies))
 }
 
 /// Checks the servers whose container nodes are to be replaced by these host nodes.
@@ -71,17 +64,14 @@ pub(super) fn check_converted(
     }
     let look = server_checks::look_at_nodes_with(&plan.layout, nodes, &[]);
     let inspection = join(look, server_checks::host_obstacles(plan, nodes));
-    let (seen, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
-    let mut seen = seen?;
-    for machine in &mut seen.machines {
+    let (servers, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
+    let mut servers = servers?;
+    for machine in &mut servers.machines {
         // These are the container node's, which leaves first.
         (machine.ports, machine.containers) = Default::default();
     }
-    require_ready(
-        session,
-        [server_checks::obstacles(&seen, plan), of_hosts].concat(),
-        Default::default(),
-    )
+    let findings = [server_checks::obstacles(&servers, plan), of_hosts].concat();
+    require_ready(session, findings, Default::default())
 }
 
 /// Shows the warnings among the findings, and fails with the others and the given problems.
@@ -92,12 +82,12 @@ fn require_ready(
 ) -> Result<(), CommandError> {
     for Finding { subject, state } in findings {
         match state {
-            State::Missing { what, mend } => {
+            State::Missing { what, mend: remedy } => {
                 problems.push(format!("{subject}: {what}"));
-                remedies.push(format!("{subject}: {mend}"));
+                remedies.push(format!("{subject}: {remedy}"));
             }
-            State::Doubtful { what, mend } => {
-                session.events.warn(format!("{subject}: {what}; {mend}"));
+            State::Doubtful { what, mend: remedy } => {
+                session.events.warn(format!("{subject}: {what}; {remedy}"));
             }
             State::Fine { .. } => {}
         }
@@ -118,26 +108,19 @@ async fn inspect(
     // Only a load balancer is sure to be in the address's subnet.
     let mut balancers = nodes.iter().filter(|node| node.balances());
     let first = balancers.find_map(|node| node.machine.as_ref());
+    let look = server_checks::look_at_nodes_with(layout, nodes, members);
     let (Some(address), Some(first)) = (address, first) else {
-        return Ok((
-            server_checks::look_at_nodes_with(layout, nodes, members).await?,
-            false,
-        ));
+        return Ok((look.await?, false));
     };
-    let asked = server_checks::is_taken(&first.login, address);
-    let (seen, taken) = join(
-        server_checks::look_at_nodes_with(layout, nodes, members),
-        asked,
-    )
-    .await;
-    let seen = seen?;
-    let taken = match (taken, seen.machines.first()) {
+    let (servers, taken) = join(look, server_checks::is_taken(&first.login, address)).await;
+    let servers = servers?;
+    let taken = match (taken, servers.machines.first()) {
         (Ok(taken), _) => taken,
-        // The login to the first server failed, which `seen` reports. Ask another server.
+        // The login to the first server failed, which `servers` reports. Ask another server.
         (Err(_), Some(other)) => server_checks::is_taken(&other.host, address).await?,
         (Err(_), None) => false,
     };
-    Ok((seen, taken))
+    Ok((servers, taken))
 }
 
 /// Records the file's changed SSH settings for the cluster's servers.
@@ -183,8 +166,8 @@ pub(super) fn login_failures<'a>(
 }
 
 /// Notes which network interface the cluster uses on each server.
-pub(super) fn note_interfaces(session: &Session, seen: &Seen) {
-    for machine in seen.machines.iter().filter(|machine| machine.own) {
+pub(super) fn note_interfaces(session: &Session, servers: &Seen) {
+    for machine in servers.machines.iter().filter(|machine| machine.own) {
         let (host, place) = (&machine.host, machine.place());
         session
             .events

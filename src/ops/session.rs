@@ -90,47 +90,32 @@ impl Session<'_> {
         naming: Naming<'_>,
     ) -> Result<ClusterFile, CommandError> {
         let version = self.twin_kubernetes.filter(|_| self.twin);
-        self.select(self.read_overridden(machine, version)?, naming)
+        self.read_file_with(machine, naming, version)
     }
 
-    /// Like [`read_file`](Self::read_file), with `version` overriding the file's Kubernetes version.
+    /// Like [`read_file_naming`](Self::read_file_naming), with `version` overriding the file's Kubernetes version.
     pub(crate) fn read_file_with(
         &self,
         machine: &Machine,
-        version: Option<KubernetesVersion>,
-    ) -> Result<ClusterFile, CommandError> {
-        self.selected(self.read_overridden(machine, version)?)
-    }
-
-    fn read_overridden(
-        &self,
-        machine: &Machine,
+        naming: Naming<'_>,
         version: Option<KubernetesVersion>,
     ) -> Result<ClusterFile, CommandError> {
         let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
         let overrides = version.into_iter().collect();
         let auto = |cluster: &_| self.auto_driver(cluster);
-        Ok(ClusterFile::overridden(
-            &self.file, machine, auto, &overrides,
-        )?)
+        let file = ClusterFile::overridden(&self.file, machine, auto, &overrides)?;
+        self.select(file, naming)
     }
 
     /// Reads `cluster.yaml` without the manifests, patches and archives that it names.
     pub(crate) fn read_file_alone(&self) -> Result<ClusterFile, CommandError> {
         let auto = |cluster: &_| self.auto_driver(cluster);
-        self.selected(ClusterFile::read_alone(
-            &self.file,
-            &Machine::default(),
-            auto,
-        )?)
+        let file = ClusterFile::read_alone(&self.file, &Machine::default(), auto)?;
+        self.select(file, Naming::default())
     }
 
     /// Chooses the file's patch release and its nodes' names, puts its binary caches to use, adds the images from `regent load`, and
     /// replaces its plan by its twin's if the command works on the twin.
-    pub(crate) fn selected(&self, file: ClusterFile) -> Result<ClusterFile, CommandError> {
-        self.select(file, Naming::default())
-    }
-
     fn select(
         &self,
         mut file: ClusterFile,
@@ -138,10 +123,8 @@ impl Session<'_> {
     ) -> Result<ClusterFile, CommandError> {
         self.choose_patch(&mut file)?;
         self.name_servers(&mut file, naming)?;
-        let Plan {
-            caches, registries, ..
-        } = &file.plan;
-        Caches::set(&self.store, caches, registries, OnMiss::Build);
+        let plan = &file.plan;
+        Caches::set(&self.store, &plan.caches, &plan.registries, OnMiss::Build);
         load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
         if self.twin {
             // A twin's nodes are containers in any case, so it has nothing to convert.
@@ -217,11 +200,9 @@ impl Session<'_> {
         let binary = std::env::current_exe()?;
         let directory = binary.parent().unwrap_or(&binary).to_string_lossy();
         let path = std::env::var("PATH").unwrap_or_default();
+        let file = camino::absolute_utf8(&self.file)?;
         Ok(vec![
-            (
-                FILE_VARIABLE,
-                camino::absolute_utf8(&self.file)?.into_string(),
-            ),
+            (FILE_VARIABLE, file.into_string()),
             ("REGENT_STATE", self.state.to_string()),
             ("REGENT_STORE", self.store.to_string()),
             ("PATH", format!("{directory}:{path}")),

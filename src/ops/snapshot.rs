@@ -38,7 +38,7 @@ pub(crate) fn create(
 pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant, CommandError> {
     let left = "the snapshot is intact; run `regent snapshot restore` again, or `regent up` if the nodes have begun to start";
     session.require_root()?;
-    let paths = session.paths(&session.cluster_name(LockMode::Change)?);
+    let paths = session.own_paths(LockMode::Change)?;
     let (lab, plan, image) = {
         let (paths, store) = (paths.clone(), session.store.clone());
         let (name, events) = (name.clone(), session.events.clone());
@@ -53,14 +53,12 @@ pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant,
 /// The lab's snapshots, and an error for each one that is damaged.
 pub(crate) fn list(session: &Session) -> Result<(Vec<Snapshot>, Vec<LabError>), CommandError> {
     session.require_root()?;
-    Ok(Snapshot::all(
-        &session.paths(&session.cluster_name(LockMode::Look)?),
-    ))
+    Ok(Snapshot::all(&session.own_paths(LockMode::Look)?))
 }
 
 pub(crate) fn remove(session: &Session, name: &SnapshotName) -> Result<(), CommandError> {
     session.require_root()?;
-    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let paths = session.own_paths(LockMode::Look)?;
     Ok(Snapshot::remove(&paths, name)?)
 }
 
@@ -185,8 +183,8 @@ const API_RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// Waits until the API lists the cluster's nodes, and returns that moment.
 async fn api_answers(site: &Site) -> Instant {
     loop {
-        let asked = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
-        if let Ok(Ok(_)) = node_time::timeout(API_TIMEOUT, asked).await {
+        let request = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
+        if let Ok(Ok(_)) = node_time::timeout(API_TIMEOUT, request).await {
             return Instant::now();
         }
         node_time::sleep(API_RETRY_INTERVAL).await;

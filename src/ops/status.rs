@@ -44,14 +44,11 @@ pub(crate) fn run(session: &Session) -> Result<Report, CommandError> {
 /// Observes the cluster, omitting the parts that do not answer in time. Must run on the lab's runtime.
 pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Report {
     let kubernetes = match site.kubeconfig().exists() {
-        true => Some(Kubernetes::connect(&site.kubeconfig()).await),
-        false => None,
+        true => Kubernetes::connect(&site.kubeconfig()).await.map(Some),
+        false => Ok(None),
     };
-    let (kubernetes, refused) = match kubernetes {
-        Some(Ok(kubernetes)) => (Some(kubernetes), None),
-        Some(Err(error)) => (None, Some(chain(&error))),
-        None => (None, None),
-    };
+    let refused = kubernetes.as_ref().err().map(|error| chain(error));
+    let kubernetes = kubernetes.ok().flatten();
     let mut status = reconcile::status(site, kubernetes.as_ref()).await;
     if let Some(refused) = refused {
         // Without a client the check blames a missing kubeconfig. Report why the existing one failed.

@@ -86,37 +86,28 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
         let resolved = Selector::new(store.root())
             .resolved()?
             .map(|resolved| resolved.lock);
-        let mut keep = Vec::new();
+        let (mut tops, mut keep) = (Vec::new(), Vec::new());
         for lock in resolved.iter().chain([&pinned]) {
-            for addon in image::all_addon_images(lock)? {
-                let all = Derivation::closure(&[addon.archive]);
-                keep.extend(all.iter().map(|derivation| derivation.path().clone()));
-            }
+            let addons = image::all_addon_images(lock)?;
+            tops.extend(addons.into_iter().map(|addon| addon.archive));
             for architecture in [Architecture::Amd64, Architecture::Arm64] {
-                let probe = ClientGoProbe::derive(lock, architecture)?;
-                let all = Derivation::closure(&[probe.archive]);
-                keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+                tops.push(ClientGoProbe::derive(lock, architecture)?.archive);
             }
             keep.extend(image::pinned_paths(lock)?);
             for version in &image::build_pins::pinned_releases()? {
                 for driver in [Driver::Lxc, Driver::Qemu] {
-                    let all = image::parts(lock, *version, driver)?.closure();
-                    keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+                    tops.extend(image::parts(lock, *version, driver)?.tops());
                 }
             }
         }
         for patch in PatchImage::all() {
-            let all = Derivation::closure(&[patch.derivation(&pinned)?]);
-            keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+            tops.push(patch.derivation(&pinned)?);
         }
         // A machine without a network could not get these again.
         keep.extend(image::Pins::current()?.outputs.into_keys());
-        let cache_program = Derivation::closure(&[image::cache_program(&pinned)?]);
-        keep.extend(
-            cache_program
-                .iter()
-                .map(|derivation| derivation.path().clone()),
-        );
+        tops.push(image::cache_program(&pinned)?);
+        let all = Derivation::closure(&tops);
+        keep.extend(all.iter().map(|derivation| derivation.path().clone()));
         Ok(store.collect(&keep, events)?)
     })
 }

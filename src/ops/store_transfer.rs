@@ -92,10 +92,7 @@ pub(crate) fn pull(
 /// Writes what the cluster needs into the file `out`, and pins it.
 pub(crate) fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, CommandError> {
     let file = session.read_file(&Machine::default())?;
-    let target = regent_model::file::writable(out).map_err(|source| CommandError::Write {
-        path: out.to_owned(),
-        source,
-    })?;
+    let target = regent_model::file::writable(out).map_err(CommandError::cannot_write(out))?;
     Bundle::check_replaceable(&target)?;
     let paths: Group = realise(session, &file)?.into_iter().flatten().collect();
     super::store::finish_building(session);
@@ -238,11 +235,11 @@ fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandE
         let program = super::image_cache::build(store.root(), &cached, events)?;
         Ok(program.map(|path| vec![store.output(&path)]))
     })?);
-    let mut seen = Group::new();
+    let mut grouped = Group::new();
     let mut own = |outputs: Vec<Utf8PathBuf>| -> Result<Group, ImageError> {
         let names = outputs.iter().filter_map(|output| output.file_name());
         let mut paths: Group = names.map(str::parse).collect::<Result<_, _>>()?;
-        paths.retain(|path| seen.insert(path.clone()));
+        paths.retain(|path| grouped.insert(path.clone()));
         Ok(paths)
     };
     groups.into_iter().map(|group| Ok(own(group)?)).collect()

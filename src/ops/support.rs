@@ -50,8 +50,8 @@ pub(crate) fn write_archive(session: &Session, out: &Utf8Path) -> Result<(), Com
     let summary = json!({"regent": env!("CARGO_PKG_VERSION"), "findings": findings});
     let mut entries = vec![("host/doctor.json".to_owned(), format!("{summary:#}\n"))];
     entries.extend(HOST_FILES.map(|path| entry(format!("host{path}"), path.into())));
-    if let Ok(name) = session.cluster_name(LockMode::Look) {
-        entries.extend(logs(&session.paths(&name)));
+    if let Ok(paths) = session.own_paths(LockMode::Look) {
+        entries.extend(logs(&paths));
     }
     match session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         Ok::<_, CommandError>(node_diagnostics(&site).await)
@@ -130,9 +130,7 @@ mod tests {
 
     #[test]
     fn only_a_labs_logs_are_taken_and_they_are_redacted() {
-        let state = tempfile::tempdir().unwrap();
-        let paths = LabPaths::new(state.path().try_into().unwrap(), &"demo".parse().unwrap());
-        fs::create_dir_all(paths.root()).unwrap();
+        let (_directory, paths) = regent_infra::lab::fixture::scratch();
         for path in [
             paths.failures(),
             paths.secrets(),

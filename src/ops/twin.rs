@@ -1,13 +1,13 @@
 //! Creates a cluster's twin, runs some work in it, and removes it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_infra::lab::{Lab, LabPaths};
 use regent_model::config::{Connect, KubernetesVersion, Limit};
 use regent_model::event::Events;
 use regent_model::plan::Plan;
+use regent_model::wait::Wait;
 use regent_reconcile::UpOptions;
 use regent_verify::Operation;
 
@@ -46,32 +46,26 @@ impl Twin<'_> {
         session: &Session<'_>,
         work: impl FnOnce(&Session<'_>, Opened) -> Result<T> + Send,
     ) -> Result<T> {
-        let paths = session.paths(&self.plan.cluster);
+        let Self { plan, backup, keep } = self;
+        let paths = session.paths(&plan.cluster);
         let cluster = session.selected_name(session.head()?.name);
         if paths.root().exists() {
             return Err(VerificationError::TwinExists(cluster));
         }
         // A command that escapes from the twin finds the real cluster locked, or finds that it is not root's.
         let _lock = Lab::hold(&session.paths(&cluster))?;
-        super::client_go_probe::ensure(session, &session.store, &self.plan)?;
+        super::client_go_probe::ensure(session, &session.store, &plan)?;
         let in_twin = session.for_twin();
         let create_and_work = || {
             in_twin.events.note("creating the cluster's twin");
             let defaults = (&UpOptions::default(), Default::default());
-            ops::up::apply(
-                &in_twin,
-                &paths,
-                self.plan,
-                defaults,
-                self.backup,
-                UNTOUCHED,
-            )?;
+            ops::up::apply(&in_twin, &paths, plan, defaults, backup, UNTOUCHED)?;
             work(&in_twin, ops::open(&paths, LockMode::Change)?)
         };
         // A thread cannot leave a lab's network, so the work gets its own. The twin is removed even if it panics.
         let outcome = catch_unwind(AssertUnwindSafe(|| ops::on_own_thread(create_and_work)));
         let outcome = outcome.unwrap_or(Err(VerificationError::TwinPanicked));
-        if !self.keep {
+        if !keep {
             remove(&paths, &session.events)?;
         }
         outcome.map_err(|error| VerificationError::InTwin(Box::new(error)))
@@ -114,12 +108,11 @@ pub(super) fn command(
 
 /// Removes the twin. After an interrupt, leftover work may hold its lock or write to it for a while.
 fn remove(paths: &LabPaths, events: &Events) -> Result<()> {
-    let end = Instant::now() + REMOVAL_TIMEOUT;
+    let wait = Wait::new(REMOVAL_TIMEOUT, Duration::from_millis(200));
     loop {
         let removed = Lab::down(paths, events);
-        if Instant::now() > end || (removed.is_ok() && !paths.root().exists()) {
+        if (removed.is_ok() && !paths.root().exists()) || !wait.again_blocking() {
             return Ok(removed?);
         }
-        thread::sleep(Duration::from_millis(200));
     }
 }

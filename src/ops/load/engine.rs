@@ -86,10 +86,7 @@ impl Engine {
         read: impl FnOnce(ChildStdout) -> Result<T, LoadError>,
     ) -> Result<T, LoadError> {
         let from = format!("{image} from {self}");
-        let unreadable = |source| LoadError::Read {
-            from: from.clone(),
-            source,
-        };
+        let unreadable = LoadError::cannot_read(&from);
         let mut log = tempfile::tempfile().map_err(unreadable)?;
         let mut command = self.command(SAVE_TIMEOUT);
         command.args(["save", "--", image]).stdout(Stdio::piped());
@@ -102,10 +99,10 @@ impl Engine {
         if status.success() || matches!(result, Err(LoadError::Save(_))) {
             return result;
         }
-        let mut said = Vec::new();
-        let read = log.rewind().and_then(|()| log.read_to_end(&mut said));
+        let mut stderr = Vec::new();
+        let read = log.rewind().and_then(|()| log.read_to_end(&mut stderr));
         read.map_err(unreadable)?;
-        let why = answer(status, &said);
+        let why = answer(status, &stderr);
         Err(LoadError::Unusable { from, why })
     }
 

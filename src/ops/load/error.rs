@@ -37,6 +37,16 @@ pub(crate) enum LoadError {
     Unfinished,
 }
 
+impl LoadError {
+    /// For `map_err` on a read of `from`.
+    pub(super) fn cannot_read(from: &str) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::Read {
+            from: from.to_owned(),
+            source,
+        }
+    }
+}
+
 fn describe_failures(failures: &[String]) -> String {
     match failures {
         [] => "cannot load the images: no node answers".to_owned(),

@@ -62,11 +62,7 @@ impl Source {
             return Ok(Self::StandardInput);
         }
         if from.is_none() && (is_path || path.is_file()) {
-            let missing = |source| LoadError::Read {
-                from: argument.to_owned(),
-                source,
-            };
-            path.metadata().map_err(missing)?;
+            path.metadata().map_err(LoadError::cannot_read(argument))?;
             return Ok(Self::File(path.to_owned()));
         }
         let reference = argument.parse();
@@ -93,10 +89,7 @@ impl Source {
                 archive::save(io::stdin().lock(), STANDARD_INPUT, None, directory)
             }
             Self::File(path) => {
-                let file = File::open(path).map_err(|source| LoadError::Read {
-                    from: path.to_string(),
-                    source,
-                })?;
+                let file = File::open(path).map_err(LoadError::cannot_read(path.as_str()))?;
                 archive::save(file, path.as_str(), None, directory)
             }
             Self::Image {
@@ -172,10 +165,8 @@ fn pull(
     let tagged = reference.tag.iter().map(|tag| format!("{name}:{tag}"));
     let exact = reference.digest.iter().map(|it| format!("{name}@{it}"));
     let names: Vec<_> = tagged.chain(exact).collect();
-    let (image, download) = (
-        reference.to_string(),
-        directory.join(format!("{PARTIAL}pull")),
-    );
+    let image = reference.to_string();
+    let download = directory.join(format!("{PARTIAL}pull"));
     remove(&download)?;
     match Client::new(registries).pull_archive(reference, &names, &download, &|_| ()) {
         Ok(_) => {}

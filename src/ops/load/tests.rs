@@ -5,24 +5,13 @@ use regent_infra::lab::fixture::recorded;
 use regent_model::fixture::planned;
 
 use super::*;
-
-fn scratch() -> (tempfile::TempDir, Utf8PathBuf) {
-    let scratch = tempfile::tempdir().unwrap();
-    let path = Utf8Path::from_path(scratch.path()).unwrap().to_owned();
-    (scratch, path)
-}
+use crate::ops::fixture::{scratch, tar_of};
 
 /// An archive as `docker save` writes it.
 fn saved(names: &[&str]) -> Vec<u8> {
     let manifest = serde_json::json!([{"Config": "c", "RepoTags": names}]).to_string();
     let (layer, long) = ("x".repeat(3000), "d/".repeat(80) + "layer.tar");
-    let mut tar = tar::Builder::new(Vec::new());
-    for (name, text) in [("manifest.json", &manifest), (&long, &layer)] {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(text.len() as u64);
-        tar.append_data(&mut header, name, text.as_bytes()).unwrap();
-    }
-    tar.into_inner().unwrap()
+    tar_of(&[("manifest.json", &manifest), (&long, &layer)])
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -37,7 +26,7 @@ fn save(bytes: &[u8], directory: &Utf8Path) -> Result<ImageArchive, LoadError> {
 
 #[test]
 fn every_load_of_a_plain_or_gzipped_archive_gets_its_own_hash() {
-    let (_scratch, directory) = scratch();
+    let (_scratch, directory) = scratch(&[]);
     let plain = saved(&["app:1"]);
     let all = [&plain, &plain, &gzip(&plain)].map(|bytes| save(bytes, &directory).unwrap());
     assert_eq!(names(&all), ["docker.io/library/app:1".to_owned()].into());
@@ -51,7 +40,7 @@ fn every_load_of_a_plain_or_gzipped_archive_gets_its_own_hash() {
 
 #[test]
 fn a_podman_image_also_gets_the_name_that_the_user_typed() {
-    let (_scratch, directory) = scratch();
+    let (_scratch, directory) = scratch(&[]);
     let alias = "docker.io/library/app:1";
     let bytes = saved(&["localhost/app:1"]);
     let archive = archive::save(bytes.as_slice(), "app", Some(alias), &directory).unwrap();
@@ -60,7 +49,7 @@ fn a_podman_image_also_gets_the_name_that_the_user_typed() {
 
 #[test]
 fn unusable_input_is_explained_and_leaves_no_file() {
-    let (_scratch, directory) = scratch();
+    let (_scratch, directory) = scratch(&[]);
     let whole = saved(&["app:1"]);
     let mut wrong_checksum = gzip(&whole);
     let at = wrong_checksum.len() - 6;
@@ -91,7 +80,7 @@ proptest! {
 
     #[test]
     fn a_damaged_archive_is_saved_or_leaves_nothing(at in 0..3000_usize, byte: u8, length in 0..7000_usize) {
-        let (_scratch, directory) = scratch();
+        let (_scratch, directory) = scratch(&[]);
         let mut bytes = saved(&["app:1"]);
         bytes[at] = byte;
         bytes.truncate(length);
@@ -127,7 +116,7 @@ fn a_mistyped_file_name_is_not_taken_for_an_image() {
 
 #[test]
 fn an_archive_stays_until_all_its_images_are_replaced() {
-    let (_scratch, directory) = scratch();
+    let (_scratch, directory) = scratch(&[]);
     let [both, first, second] =
         [&["a", "b"][..], &["a"], &["b"]].map(|names| save(&saved(names), &directory).unwrap());
     let of_file = ImageArchive {
@@ -144,7 +133,7 @@ fn an_archive_stays_until_all_its_images_are_replaced() {
 
 #[test]
 fn up_keeps_loaded_images_and_drops_those_removed_from_the_file() {
-    let (_scratch, state) = scratch();
+    let (_scratch, state) = scratch(&[]);
     let from_file = planned(|_| {});
     let paths = LabPaths::new(&state, &from_file.cluster);
     fs::create_dir_all(directory(&paths)).unwrap();

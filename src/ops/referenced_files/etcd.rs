@@ -76,18 +76,18 @@ mod tests {
         assert!(!serde_json::to_string(&client).unwrap().contains("client"));
 
         write("client.key", other.key.serialize_pem());
-        let said = read(directory, &spec).unwrap_err().to_string();
+        let error = read(directory, &spec).unwrap_err().to_string();
         assert!(
-            said.contains("client.key") && !said.contains("BEGIN"),
-            "{said}"
+            error.contains("client.key") && !error.contains("BEGIN"),
+            "{error}"
         );
         write("client.crt", ended.certificate.pem());
         write("client.key", ended.key.serialize_pem());
-        let said = read(directory, &spec).unwrap_err().to_string();
-        assert!(said.contains("expired at 2020-01-01"), "{said}");
+        let error = read(directory, &spec).unwrap_err().to_string();
+        assert!(error.contains("expired at 2020-01-01"), "{error}");
         fs::remove_file(directory.join("ca.crt")).unwrap();
-        let said = read(directory, &spec).unwrap_err().to_string();
-        assert!(said.contains("ca.crt"), "{said}");
+        let error = read(directory, &spec).unwrap_err().to_string();
+        assert!(error.contains("ca.crt"), "{error}");
     }
 
     fn external() -> ExternalEtcdSpec {

@@ -142,17 +142,9 @@ impl Contents {
 
     /// The names under which containerd will have the images, or why no pod could use them.
     fn names(self) -> Result<BTreeSet<String>, String> {
-        let (file, names) = match self {
-            Self {
-                layout: true,
-                index: Some(text),
-                ..
-            } => ("index.json", of_index(&text)),
-            Self {
-                layout: false,
-                saved: Some(text),
-                ..
-            } => ("manifest.json", of_saved(&text)),
+        let (file, names) = match (self.layout, self.index, self.saved) {
+            (true, Some(text), _) => ("index.json", of_index(&text)),
+            (false, _, Some(text)) => ("manifest.json", of_saved(&text)),
             _ => {
                 let lacks = "the archive has no images: it needs oci-layout and index.json, or manifest.json";
                 return Err(lacks.to_owned());
@@ -190,10 +182,10 @@ fn of_saved(text: &[u8]) -> serde_json::Result<Vec<String>> {
 fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
     let index: Index = serde_json::from_slice(text)?;
     let names = index.manifests.into_iter().filter_map(|manifest| {
-        let said = |key: &str| manifest.annotations.get(key).cloned();
+        let annotation = |key: &str| manifest.annotations.get(key).cloned();
         let named = |name: &String| name.contains(['/', ':', '@']);
-        said("io.containerd.image.name")
-            .or_else(|| said("org.opencontainers.image.ref.name").filter(named))
+        annotation("io.containerd.image.name")
+            .or_else(|| annotation("org.opencontainers.image.ref.name").filter(named))
     });
     Ok(names.collect())
 }
@@ -218,17 +210,11 @@ pub(in crate::ops) fn full(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::fixture::{scratch, tar_of};
 
-    fn said(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
-        let mut tar = tar::Builder::new(File::create(root.join("app.tar")).unwrap());
-        for (name, text) in files {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(text.len() as u64);
-            tar.append_data(&mut header, name, text.as_bytes()).unwrap();
-        }
-        tar.finish().unwrap();
+    fn names(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
+        let (_scratch, root) = scratch(&[]);
+        std::fs::write(root.join("app.tar"), tar_of(files)).unwrap();
         match read(&root, &["app.tar".into()]) {
             Ok(archives) => Ok(archives[0].names.iter().cloned().collect()),
             Err(error) => Err(error.to_string().replace(root.as_str(), "")),
@@ -242,7 +228,7 @@ mod tests {
     fn images_are_named_as_containerd_names_them() {
         let saved = r#"[{"Config": "c", "RepoTags": ["app:1", "me/app:1", "localhost/x:1", "old"]}, {"RepoTags": null}]"#;
         assert_eq!(
-            said(&[("layer", "x"), ("manifest.json", saved)]).unwrap(),
+            names(&[("layer", "x"), ("manifest.json", saved)]).unwrap(),
             [
                 "docker.io/library/app:1",
                 "docker.io/library/old:latest",
@@ -257,11 +243,11 @@ mod tests {
             {"annotations": {"org.opencontainers.image.ref.name": "latest"}}]}"#;
         let expected = ["example.com:5000/b:2", "registry.example.com/a:1"];
         let layout = [("./oci-layout", LAYOUT.1), ("./index.json", index)];
-        assert_eq!(said(&layout).unwrap(), expected);
+        assert_eq!(names(&layout).unwrap(), expected);
         // `docker save` writes both files, and containerd reads only one.
         let both = [("manifest.json", saved), ("index.json", index), LAYOUT];
-        assert_eq!(said(&both).unwrap(), expected);
-        assert_eq!(said(&both[..2]).unwrap().len(), 4);
+        assert_eq!(names(&both).unwrap(), expected);
+        assert_eq!(names(&both[..2]).unwrap().len(), 4);
     }
 
     /// For example, images saved on an ARM laptop.
@@ -272,11 +258,11 @@ mod tests {
             r#"[{"Config": "c", "RepoTags": ["app:1"]}]"#,
         );
         let arm = ("c", r#"{"architecture": "arm64"}"#);
-        let refused = said(&[arm, saved]).unwrap_err();
+        let refused = names(&[arm, saved]).unwrap_err();
         assert!(refused.contains("its images are for arm64"), "{refused}");
         // An image may support several architectures.
         let own = ("d", r#"{"architecture": "amd64"}"#);
-        assert_eq!(said(&[own, arm, saved]).unwrap().len(), 1);
+        assert_eq!(names(&[own, arm, saved]).unwrap().len(), 1);
     }
 
     #[test]
@@ -302,11 +288,10 @@ mod tests {
                 "/app.tar: its manifest.json is damaged",
             ),
         ] {
-            let said = said(files).unwrap_err();
-            assert!(said.starts_with(expected), "{said}");
+            let error = names(files).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
         }
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
+        let (_scratch, root) = scratch(&[]);
         let error = read(&root, &["none.tar".into()]).unwrap_err();
         assert!(matches!(error, ReferencedFileError::Read { .. }), "{error}");
         std::fs::write(root.join("a.tar"), vec![31_u8; 2048]).unwrap();

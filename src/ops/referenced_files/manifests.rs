@@ -14,12 +14,7 @@ pub(super) fn read(
     directory: &Utf8Path,
     cluster_file: &Utf8Path,
 ) -> Result<Vec<(String, String)>, ReferencedFileError> {
-    let own = cluster_file.with_file_name("");
-    let own = if own.as_str().is_empty() {
-        ".".into()
-    } else {
-        own
-    };
+    let own = regent_model::file::directory(cluster_file);
     let same = (directory.canonicalize(), own.canonicalize());
     if matches!(same, (Ok(one), Ok(other)) if one == other) {
         return Err(ReferencedFileError::Own(directory.to_owned()));
@@ -64,11 +59,7 @@ fn is_manifest(extension: &str) -> bool {
 
 /// Returns the errors that would keep a file from being applied.
 fn check(path: &Utf8Path, text: &str) -> Vec<ValidationError> {
-    let mistake = |line, message: String| ValidationError {
-        file: path.to_owned(),
-        line,
-        message,
-    };
+    let mistake = |line, message: String| ValidationError::at(path, line, message);
     let documents = match yaml::documents(text) {
         Ok(documents) => documents,
         Err(error) => return vec![mistake(error.line, format!("not YAML: {}", error.message))],
@@ -135,25 +126,15 @@ fn defect(object: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8PathBuf;
 
     use super::*;
-
-    fn written(files: &[(&str, &str)]) -> (tempfile::TempDir, Utf8PathBuf) {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
-        std::fs::create_dir(root.join("apps")).unwrap();
-        for (name, text) in files {
-            std::fs::write(root.join(name), text).unwrap();
-        }
-        (scratch, root)
-    }
+    use crate::ops::fixture::scratch;
 
     const MAP: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
 
     #[test]
     fn manifests_come_in_the_order_of_their_names() {
-        let (_scratch, root) = written(&[
+        let (_scratch, root) = scratch(&[
             ("apps/20-b.yml", MAP),
             ("apps/10-a.yaml", MAP),
             ("apps/README.md", "not a manifest"),
@@ -167,7 +148,7 @@ mod tests {
     #[test]
     fn invalid_manifests_are_reported_with_their_position() {
         let list = "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Secret\n";
-        let (_scratch, root) = written(&[
+        let (_scratch, root) = scratch(&[
             (
                 "apps/1.yaml",
                 &format!("{MAP}---\nkind: Secret\nmetadata: {{name: b}}\n"),
@@ -187,7 +168,7 @@ mod tests {
             ("apps/kustomization.yaml", "resources: []\n"),
         ]);
         let error = read(&root.join("apps"), &root.join("cluster.yaml")).unwrap_err();
-        let said = error.to_string().replace(root.as_str(), "");
+        let message = error.to_string().replace(root.as_str(), "");
         for expected in [
             "/apps/1.yaml:5: `apiVersion` is missing",
             "/apps/2.yaml: the file is empty",
@@ -198,14 +179,14 @@ mod tests {
             "/apps/7.yaml:1: this is a regent cluster file",
             "/apps/kustomization.yaml: kustomizations are not supported",
         ] {
-            assert!(said.contains(expected), "{expected} in {said}");
+            assert!(message.contains(expected), "{expected} in {message}");
         }
-        assert_eq!(said.lines().count(), 8);
+        assert_eq!(message.lines().count(), 8);
     }
 
     #[test]
     fn skipped_and_unbounded_files_are_reported() {
-        let (_scratch, root) = written(&[
+        let (_scratch, root) = scratch(&[
             (
                 "apps/1.yaml",
                 "apiVersion: v1\nkind: Pod\nmetadata: {name: 0123}\n",
@@ -219,7 +200,7 @@ mod tests {
         std::os::unix::fs::symlink("/dev/zero", root.join("apps/4.yaml")).unwrap();
         std::os::unix::fs::symlink("nowhere", root.join("apps/6.yaml")).unwrap();
         let error = read(&root.join("apps"), &root.join("cluster.yaml")).unwrap_err();
-        let said = error.to_string().replace(root.as_str(), "");
+        let message = error.to_string().replace(root.as_str(), "");
         let expected = [
             "/apps/1.yaml:1: the Pod's name is not a string; put it in quotes",
             "/apps/2.yaml:2: not UTF-8",
@@ -229,15 +210,16 @@ mod tests {
             "/apps/7.yaml:1: the List is empty",
             "/apps/8.YAML:1: not YAML",
         ];
-        assert_eq!(said.lines().count(), expected.len(), "{said}");
-        for (said, expected) in said.lines().zip(expected) {
-            assert!(said.starts_with(expected), "{expected} in {said}");
+        assert_eq!(message.lines().count(), expected.len(), "{message}");
+        for (message, expected) in message.lines().zip(expected) {
+            assert!(message.starts_with(expected), "{expected} in {message}");
         }
     }
 
     #[test]
     fn the_directory_of_the_cluster_file_is_refused() {
-        let (_scratch, root) = written(&[("cluster.yaml", ""), ("a.yaml", MAP)]);
+        let (_scratch, root) = scratch(&[("cluster.yaml", ""), ("a.yaml", MAP)]);
+        std::fs::create_dir(root.join("apps")).unwrap();
         for directory in [".", "apps/..", ""] {
             let error = read(&root.join(directory), &root.join("cluster.yaml")).unwrap_err();
             assert!(matches!(error, ReferencedFileError::Own(_)), "{error}");

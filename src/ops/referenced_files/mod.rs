@@ -29,31 +29,27 @@ pub struct ValidationError {
 }
 
 impl ValidationError {
-    fn of_file(file: &Utf8Path, message: impl Into<String>) -> Self {
+    fn at(file: &Utf8Path, line: usize, message: impl Into<String>) -> Self {
         Self {
             file: file.to_owned(),
-            line: 0,
+            line,
             message: message.into(),
         }
     }
 
-    fn of_text(file: &Utf8Path, TextError { line, message }: TextError) -> Self {
-        Self {
-            file: file.to_owned(),
-            line,
-            message,
-        }
+    fn of_file(file: &Utf8Path, message: impl Into<String>) -> Self {
+        Self::at(file, 0, message)
+    }
+
+    fn of_text(file: &Utf8Path, error: TextError) -> Self {
+        Self::at(file, error.line, error.message)
     }
 }
 
 impl fmt::Display for ValidationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            file,
-            line,
-            message,
-        } = self;
-        match line {
+        let Self { file, message, .. } = self;
+        match self.line {
             0 => write!(f, "{file}: {message}"),
             line => write!(f, "{file}:{line}: {message}"),
         }
@@ -101,13 +97,14 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
         Some(directory) => patches::read(&path.with_file_name(directory), spec.kubernetes)?,
         None => Vec::new(),
     };
-    check_cas(spec, &path.with_file_name(""))?;
-    let images = images::read(&path.with_file_name(""), &spec.images)?;
-    let etcd_client = etcd::read(&path.with_file_name(""), &spec.etcd.external)?;
+    let directory = path.with_file_name("");
+    check_cas(spec, &directory)?;
+    let images = images::read(&directory, &spec.images)?;
+    let etcd_client = etcd::read(&directory, &spec.etcd.external)?;
     Ok(ReferencedFiles {
         manifests,
         patches,
-        node_files: node_files::read(&path.with_file_name(""), &spec.kubeadm.files)?,
+        node_files: node_files::read(&directory, &spec.kubeadm.files)?,
         images,
         image_pins: Default::default(),
         etcd_client,

@@ -41,26 +41,9 @@ pub(super) fn read(
 ) -> Result<Vec<(String, String)>, ReferencedFileError> {
     let (mut patches, mut mistakes) = (Vec::new(), Vec::new());
     for (name, path) in entries("kubeadm.patches", directory)? {
-        let mut wrong = |line, message| {
-            mistakes.push(ValidationError {
-                file: path.clone(),
-                line,
-                message,
-            });
-        };
-        match kind(&name, version) {
-            _ if path.is_dir() => wrong(
-                0,
-                "kubeadm does not read patches in subdirectories".to_owned(),
-            ),
-            Err(message) => wrong(0, message),
-            Ok(kind) => match text(&path) {
-                Ok(text) => match check(kind, &text) {
-                    Ok(text) => patches.push((name, text)),
-                    Err((line, message)) => wrong(line, message),
-                },
-                Err(mistake) => mistakes.push(mistake),
-            },
+        match read_patch(&name, &path, version) {
+            Ok(text) => patches.push((name, text)),
+            Err(mistake) => mistakes.push(mistake),
         }
     }
     if patches.is_empty() && mistakes.is_empty() {
@@ -68,6 +51,19 @@ pub(super) fn read(
         mistakes.push(ValidationError::of_file(directory, lacks));
     }
     unless_errors(patches, mistakes)
+}
+
+fn read_patch(
+    name: &str,
+    path: &Utf8Path,
+    version: KubernetesVersion,
+) -> Result<String, ValidationError> {
+    if path.is_dir() {
+        let message = "kubeadm does not read patches in subdirectories";
+        return Err(ValidationError::of_file(path, message));
+    }
+    let kind = kind(name, version).map_err(|message| ValidationError::of_file(path, message))?;
+    check(kind, &text(path)?).map_err(|(line, message)| ValidationError::at(path, line, message))
 }
 
 /// Parses a patch's file name: `TARGET[SUFFIX][+TYPE].EXTENSION`.
@@ -119,12 +115,12 @@ fn check(kind: Kind, text: &str) -> Result<String, (usize, String)> {
         // kubeadm reads a comment-only document as the patch `null`, which is invalid for this type.
         Kind::Merge => {
             let kept: String = documents.iter().map(|document| document.text).collect();
-            let says = |text: &str| {
+            let line_count = |text: &str| {
                 let lines = text.lines().map(str::trim);
                 lines.filter(|line| !matches!(*line, "" | "---")).count()
             };
             // kubeadm skips empty documents itself, and changing the text would recreate nodes.
-            match says(&kept) == says(text) {
+            match line_count(&kept) == line_count(text) {
                 true => text.to_owned(),
                 false => kept,
             }
@@ -147,15 +143,15 @@ fn defect(kind: Kind, patch: &Value) -> Option<&'static str> {
 
 /// Returns the reason why a JSON patch operation is invalid, if any.
 fn operation_defect(operation: &Value) -> Option<&'static str> {
-    let said = |key: &str| operation[key].as_str();
-    let (Some(kind), Some(path)) = (said("op"), said("path")) else {
+    let field = |key: &str| operation[key].as_str();
+    let (Some(kind), Some(path)) = (field("op"), field("path")) else {
         return Some("every operation of a JSON patch needs an `op` and a `path`");
     };
     let places = match kind {
         // An empty path means the whole object.
         "replace" | "test" if path.is_empty() => return None,
         "add" | "remove" | "replace" | "test" => [path, path],
-        "copy" | "move" => [path, said("from").unwrap_or_default()],
+        "copy" | "move" => [path, field("from").unwrap_or_default()],
         _ => return Some("an `op` must be add, remove, replace, copy, move or test"),
     };
     let begin = places.iter().all(|place| place.starts_with('/'));
@@ -164,11 +160,11 @@ fn operation_defect(operation: &Value) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use camino::Utf8PathBuf;
 
     use super::*;
+    use crate::ops::fixture::scratch;
 
-    fn said(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
+    fn names(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let patches = patches(KubernetesVersion::default(), files)?;
         Ok(patches.into_iter().map(|(name, _)| name).collect())
     }
@@ -177,12 +173,7 @@ mod tests {
         version: KubernetesVersion,
         files: &[(&str, &str)],
     ) -> Result<Vec<(String, String)>, String> {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
-        for (name, text) in files {
-            std::fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
-            std::fs::write(root.join(name), text).unwrap();
-        }
+        let (_scratch, root) = scratch(files);
         let patches = read(&root, version);
         patches.map_err(|error| error.to_string().replace(root.as_str(), ""))
     }
@@ -192,7 +183,7 @@ mod tests {
 
     #[test]
     fn valid_patches_are_read_in_kubeadm_order() {
-        let read = said(&[
+        let read = names(&[
             ("kubeletconfiguration.yaml", "maxPods: 50\n"),
             ("kube-apiserver1+merge.json", "{\"metadata\": {}}"),
             ("kube-apiserver0+json.yaml", OPERATIONS),
@@ -215,7 +206,7 @@ mod tests {
 
     #[test]
     fn patches_that_kubeadm_would_ignore_or_reject_are_reported() {
-        let said = said(&[
+        let error = names(&[
             ("apiserver.yaml", PART),
             ("etcd.yml", PART),
             ("etcd+patch.yaml", PART),
@@ -250,9 +241,9 @@ mod tests {
             "/etcd 5.yaml: the file name may contain only",
             "/more: kubeadm does not read patches in subdirectories",
         ] {
-            assert!(said.contains(expected), "{expected} in {said}");
+            assert!(error.contains(expected), "{expected} in {error}");
         }
-        assert_eq!(said.lines().count(), 15);
+        assert_eq!(error.lines().count(), 15);
     }
 
     /// `kubeadm init` fails on a comment-only document.
@@ -270,24 +261,21 @@ mod tests {
 
     #[test]
     fn kube_proxy_is_patched_from_1_37_on() {
-        let asked = |version: &str| {
+        let read_at = |version: &str| {
             let version = KubernetesVersion::any(version).unwrap();
             patches(version, &[("kubeproxydaemonset.yaml", PART)])
         };
-        assert_eq!(asked("1.37.2").unwrap().len(), 1);
-        let said = asked("1.36.3").unwrap_err();
+        assert_eq!(read_at("1.37.2").unwrap().len(), 1);
+        let error = read_at("1.36.3").unwrap_err();
         assert!(
-            said.contains("patch target of kubeadm 1.36.3: etcd"),
-            "{said}"
+            error.contains("patch target of kubeadm 1.36.3: etcd"),
+            "{error}"
         );
     }
 
     #[test]
     fn a_directory_without_a_patch_is_a_mistake() {
-        assert!(
-            said(&[])
-                .unwrap_err()
-                .contains("the directory has no patch")
-        );
+        let error = names(&[]).unwrap_err();
+        assert!(error.contains("the directory has no patch"));
     }
 }

@@ -2,15 +2,15 @@
 
 use camino::Utf8PathBuf;
 use regent_infra::host_checks::{self, Guests};
-use regent_infra::lab::{Lab, LabError, LabPaths};
+use regent_infra::lab::{Lab, LabError, LabPaths, Record};
 use regent_model::config::{Driver, DriverDecision, Machine, Tuning};
 use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
 use regent_model::plan::render::libvirt::Accelerator;
 use regent_store::image::{self, MachineImage, NodeImage};
 
-use super::Session;
 use super::sources::BUILD_INTERRUPTED;
+use super::{Naming, Session};
 use crate::ops::cluster_file::ClusterFile;
 use crate::ops::{self, CommandError, LockMode, Opened, ownership};
 
@@ -18,6 +18,16 @@ impl Session<'_> {
     /// The paths of a cluster's lab.
     pub(crate) fn paths(&self, cluster: &ClusterName) -> LabPaths {
         LabPaths::new(&self.state, cluster)
+    }
+
+    /// The paths of the lab that the file names. [`LockMode::Change`] also requires consent.
+    pub(crate) fn own_paths(&self, mode: LockMode) -> Result<LabPaths, CommandError> {
+        Ok(self.paths(&self.cluster_name(mode)?))
+    }
+
+    /// A cluster's record, if it can be read. The commands that need the record report a damaged one.
+    pub(crate) fn readable_record(&self, cluster: &ClusterName) -> Option<Record> {
+        Record::read(&self.paths(cluster)).ok().flatten()
     }
 
     /// Opens the running lab that the file names, and warns if the file differs from it.
@@ -34,7 +44,7 @@ impl Session<'_> {
         &self,
         mode: LockMode,
     ) -> Result<(Opened, Option<String>), CommandError> {
-        let paths = self.paths(&self.cluster_name(mode)?);
+        let paths = self.own_paths(mode)?;
         if !paths.root().exists() && self.file.is_file() {
             // `changes: refused` may be the reason why there is no lab.
             self.cluster_name(LockMode::Change)?;
@@ -48,7 +58,7 @@ impl Session<'_> {
         })?;
         let auto = |_: &ClusterName| Ok(existing_driver(opened.plan.driver));
         let differs = match ClusterFile::read_alone(&self.file, &Machine::default(), auto) {
-            Ok(file) => match self.selected(file) {
+            Ok(file) => match self.select(file, Naming::default()) {
                 Ok(ClusterFile { plan: wanted, .. }) => {
                     opened.plan.take_command_options(&wanted);
                     opened.differs(&wanted)
@@ -63,22 +73,19 @@ impl Session<'_> {
             )),
         };
         if differs.is_some() {
-            self.take_workload_budgets(&mut opened);
+            self.take_workload_budgets(&mut opened.plan);
         }
         Ok((opened, differs))
     }
 
     /// Takes the budgets for workloads from a file that may have errors in other keys, so that none turns them off.
-    fn take_workload_budgets(&self, opened: &mut Opened) {
+    fn take_workload_budgets(&self, plan: &mut Plan) {
         let Ok(bytes) = ops::cluster_file::bytes(&self.file) else {
             return;
         };
         let text = String::from_utf8_lossy(&bytes);
         if let Ok(Some(loaded)) = regent_model::config::load_checks(&text, self.file.as_str()) {
-            opened
-                .plan
-                .budgets
-                .take_workload_budgets(&loaded.spec.budgets);
+            plan.budgets.take_workload_budgets(&loaded.spec.budgets);
         }
     }
 

@@ -34,8 +34,7 @@ impl Session<'_> {
         if file.plan.connect != Connect::Machines {
             return Ok(());
         }
-        // The commands that need the record report a damaged one.
-        let record = Record::read(&self.paths(&file.plan.cluster)).ok().flatten();
+        let record = self.readable_record(&file.plan.cluster);
         let resolve =
             |name: &NodeName| resolve_node(name.clone(), record.iter().flat_map(Record::nodes));
         let mut servers = Servers {
@@ -66,8 +65,8 @@ impl Session<'_> {
         let nodes = plan.nodes.iter();
         let unnamed = nodes.filter(|node| servers.needs_host_name(node));
         let machines: Vec<_> = unnamed.filter_map(|node| node.machine.as_ref()).collect();
-        let asked = machines.iter().map(|it| server_checks::host_name(it));
-        let answers = self.wait(NOTHING_CHANGED, on_nodes(asked))?;
+        let requests = machines.iter().map(|it| server_checks::host_name(it));
+        let answers = self.wait(NOTHING_CHANGED, on_nodes(requests))?;
         let mut names = BTreeMap::new();
         for (machine, answer) in machines.into_iter().zip(answers) {
             let address = machine.address;

@@ -61,25 +61,15 @@ impl Session<'_> {
         opened: &mut Opened,
         parts: &[HostPart],
     ) -> Result<(), CommandError> {
-        if let Some(image) = self.image_with(opened, parts)? {
+        let recorded = opened.record.image.clone();
+        let needs = Needs::for_command(&opened.plan, recorded.as_ref(), parts);
+        let is_complete = |image| needs.clone().without(image).is_empty();
+        if !recorded.as_ref().is_some_and(is_complete) {
+            let image = self.complete_image(&opened.plan, recorded, needs)?;
             ops::retain(&opened.lab, &self.store, &image)?;
             opened.record = opened.lab.record();
         }
         Ok(())
-    }
-
-    /// The recorded image with these host parts added, or `None` if it has them all.
-    fn image_with(
-        &self,
-        opened: &Opened,
-        parts: &[HostPart],
-    ) -> Result<Option<NodeImage>, CommandError> {
-        let recorded = opened.record.image.clone();
-        let needs = Needs::for_command(&opened.plan, recorded.as_ref(), parts);
-        match &recorded {
-            Some(image) if needs.clone().without(image).is_empty() => Ok(None),
-            _ => self.complete_image(&opened.plan, recorded, needs).map(Some),
-        }
     }
 
     /// Adds to `image` what it lacks of `needs`.
@@ -98,9 +88,9 @@ impl Session<'_> {
         Ok(self.blocking(BUILD_INTERRUPTED, move || request.complete(image))??)
     }
 
-    /// The plan of the running cluster. The commands that need a record report a damaged one.
+    /// The plan of the running cluster.
     fn running_plan(&self, plan: &Plan) -> Option<Plan> {
-        Record::read(&self.paths(&plan.cluster)).ok()??.plan
+        self.readable_record(&plan.cluster)?.plan
     }
 
     /// The archive of each image of a plan's add-ons, from the source of the node `image`.
@@ -131,8 +121,7 @@ impl Session<'_> {
 
     /// The image of the plan's cluster, if that exists. A new twin follows the cluster that it stands for.
     fn running_image(&self, plan: &Plan) -> Option<NodeImage> {
-        // The commands that need a record report a damaged one.
-        let image = |cluster: &_| Record::read(&self.paths(cluster)).ok()??.image;
+        let image = |cluster: &_| self.readable_record(cluster)?.image;
         let original = || {
             let name = self.head().ok()?.name;
             image(&name).filter(|_| name.twin() == plan.cluster)

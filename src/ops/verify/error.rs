@@ -9,7 +9,7 @@ use regent_model::config::KubernetesVersion;
 use regent_model::name::{ClusterName, NodeName, SnapshotName};
 use regent_verify::{BaselineError, LeftError, LocateError, MatrixError, Target, VerifyError};
 
-use crate::ops::CommandError;
+use crate::ops::command_error::{CommandError, from_boxed};
 
 /// A request that does not fit the cluster or contradicts itself. Nothing was changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -150,26 +150,9 @@ where
     }
 }
 
-impl From<VerifyError> for VerificationError {
-    fn from(error: VerifyError) -> Self {
-        Self::Run(Box::new(error))
-    }
-}
-
-impl From<FaultError> for VerificationError {
-    fn from(error: FaultError) -> Self {
-        Self::Fault(Box::new(error))
-    }
-}
-
-impl From<LocateError> for VerificationError {
-    fn from(error: LocateError) -> Self {
-        Self::Locate(Box::new(error))
-    }
-}
-
-impl From<MatrixError> for VerificationError {
-    fn from(error: MatrixError) -> Self {
-        Self::Matrix(Box::new(error))
-    }
-}
+from_boxed!(VerificationError:
+    Run(VerifyError),
+    Fault(FaultError),
+    Locate(LocateError),
+    Matrix(MatrixError)
+);

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use regent_infra::lab::Snapshot;
 use regent_model::name::{ClusterName, SnapshotName};
 use regent_model::plan::Plan;
-use regent_verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, Shard, TWINS_MATRIX, Target};
+use regent_verify::{Cell, DEFAULT_MATRIX, Matrix, Operation, Shard, TWINS_MATRIX};
 
 use self::runner::Runner;
 use super::consent::Planned;
@@ -177,11 +177,7 @@ fn check_node_names(matrix: &Matrix, indices: &[usize], plan: &Plan) -> Result<(
             .scenario()
             .map_err(Refusal::InvalidCell)?;
         target::resolve_name(&mut scenario, plan);
-        if let Fault::Node {
-            target: Target::Node(_),
-            ..
-        } = scenario.fault
-        {
+        if target::named_node(&mut scenario).is_some() {
             target::check_exists(plan, &scenario)?;
         }
     }

@@ -57,14 +57,8 @@ pub(in crate::ops) async fn fault(
     target::check_located(site, scenario, session.twin).await?;
     target::check_supported(site, scenario).await?;
     await_rest(session, site).await?;
-    healing_on_interrupt(
-        session,
-        site,
-        scenario,
-        None,
-        directory(out, site, scenario),
-    )
-    .await
+    let directory = directory(out, site, scenario);
+    healing_on_interrupt(session, site, scenario, None, directory).await
 }
 
 /// Returns whether a run is void and is to be repeated, and then counts and announces that.

@@ -14,7 +14,7 @@ use super::{Refusal, Result, VerificationError};
 use crate::ops::{self, CommandError};
 
 /// The node that a scenario targets by name.
-fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
+pub(super) fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
     match &mut scenario.fault {
         Fault::Node {
             target: Target::Node(name),

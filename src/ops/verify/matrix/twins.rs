@@ -8,10 +8,10 @@ use regent_verify::{Matrix, Seen};
 
 use super::check_node_names;
 use super::runner::Runner;
-use crate::ops::Session;
 use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
 use crate::ops::twin::{self, Twin};
 use crate::ops::verify::{Refusal, Result};
+use crate::ops::{CommandError, Session};
 
 /// A twin's plan, and the indices of its cells.
 pub(super) type PlannedTwin = (Plan, Vec<usize>);
@@ -32,7 +32,13 @@ pub(super) fn plan_all(
     session.plan()?;
     let (machine, mut planned) = (Machine::observe(), Vec::new());
     for (overrides, indices) in twins {
-        match plan(session, &machine, &overrides) {
+        let twin = match overrides.contains_key("name") {
+            true => {
+                Err("`name` cannot be overridden: a twin is named after its cluster".to_owned())
+            }
+            false => plan(session, &machine, &overrides).map_err(|error| describe(&error)),
+        };
+        match twin {
             Ok(plan) => {
                 if is_user_file {
                     check_node_names(matrix, &indices, &plan)?;
@@ -53,37 +59,33 @@ pub(super) fn plan_all(
     Ok(planned)
 }
 
-/// Plans the twin of `cluster.yaml` with these overrides, or says why that is impossible.
-fn plan(session: &Session<'_>, machine: &Machine, overrides: &Overrides) -> Result<Plan, String> {
-    if overrides.contains_key("name") {
-        return Err("`name` cannot be overridden: a twin is named after its cluster".to_owned());
-    }
+/// Plans the twin of `cluster.yaml` with these overrides.
+fn plan(session: &Session, machine: &Machine, overrides: &Overrides) -> Result<Plan, CommandError> {
     let auto = |cluster: &_| session.auto_driver(cluster);
-    match ClusterFile::overridden(&session.file, machine, auto, overrides) {
-        Ok(mut file) => {
-            session
-                .choose_patch(&mut file)
-                .map_err(|error| chain(&error))?;
-            session
-                .name_servers(&mut file, Default::default())
-                .map_err(|error| chain(&error))?;
-            let twin = derive::twin(&file.plan).map_err(|error| chain(&error))?;
-            for note in derive::twin_notes(&file.plan, &twin) {
-                session.events.note(note);
-            }
-            Ok(twin)
-        }
-        Err(ClusterFileError::Wrong(diagnostics)) => {
-            let errors = diagnostics.iter();
-            let errors = errors.filter(|one| one.severity == Severity::Error);
-            let messages = errors.map(|one| match &one.hint {
-                Some(hint) => format!("{} ({hint})", one.message),
-                None => one.message.clone(),
-            });
-            Err(messages.collect::<Vec<_>>().join("; "))
-        }
-        Err(error) => Err(chain(&error)),
+    let mut file = ClusterFile::overridden(&session.file, machine, auto, overrides)?;
+    session.choose_patch(&mut file)?;
+    session.name_servers(&mut file, Default::default())?;
+    let twin = derive::twin(&file.plan)?;
+    for note in derive::twin_notes(&file.plan, &twin) {
+        session.events.note(note);
     }
+    Ok(twin)
+}
+
+/// Says in one line why a twin is impossible.
+fn describe(error: &CommandError) -> String {
+    if let CommandError::ClusterFile(error) = error
+        && let ClusterFileError::Wrong(diagnostics) = &**error
+    {
+        let errors = diagnostics.iter();
+        let errors = errors.filter(|one| one.severity == Severity::Error);
+        let messages = errors.map(|one| match &one.hint {
+            Some(hint) => format!("{} ({hint})", one.message),
+            None => one.message.clone(),
+        });
+        return messages.collect::<Vec<_>>().join("; ");
+    }
+    chain(error)
 }
 
 /// Creates each twin in turn, runs its cells, and removes it.
