@@ -4,12 +4,14 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::name::{ClusterName, NodeName};
+use regent_model::wait::Wait;
 use rustix::io::Errno;
 
+use super::files::ignore_missing;
 use super::mounts;
 use super::process::ProcessId;
 
@@ -147,13 +149,12 @@ pub(crate) fn freeze(domain: &str) -> io::Result<bool> {
         return Ok(false);
     };
     fs::write(group.join("cgroup.freeze"), "1")?;
-    let deadline = Instant::now() + FREEZE_TIMEOUT;
+    let wait = Wait::new(FREEZE_TIMEOUT, Duration::from_millis(5));
     while !fs::read_to_string(group.join("cgroup.events"))?.contains("frozen 1") {
-        if Instant::now() > deadline {
+        if !wait.again_blocking() {
             fs::write(group.join("cgroup.freeze"), "0")?;
             return Err(io::ErrorKind::TimedOut.into());
         }
-        std::thread::sleep(Duration::from_millis(5));
     }
     Ok(true)
 }
@@ -196,23 +197,14 @@ fn set(file: &Utf8Path, value: &str) -> io::Result<()> {
 
 /// Removes these cgroups with their descendants, and `machine` itself once it is empty.
 pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
-    let deadline = Instant::now() + REMOVE_TIMEOUT;
+    let wait = Wait::new(REMOVE_TIMEOUT, Duration::from_millis(5));
     for top in directories {
         for directory in tree(top).into_iter().rev() {
-            loop {
-                match fs::remove_dir(&directory) {
-                    Ok(()) => break,
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-                    // No event reports that the last dead process has left.
-                    Err(_) if Instant::now() < deadline => {
-                        std::thread::sleep(Duration::from_millis(5));
-                    }
-                    Err(error) => {
-                        return Err(io::Error::new(
-                            error.kind(),
-                            format!("{directory}: {error}"),
-                        ));
-                    }
+            // No event reports that the last dead process has left.
+            while let Err(error) = ignore_missing(fs::remove_dir(&directory)) {
+                if !wait.again_blocking() {
+                    let message = format!("{directory}: {error}");
+                    return Err(io::Error::new(error.kind(), message));
                 }
             }
         }

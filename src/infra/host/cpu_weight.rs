@@ -4,9 +4,10 @@
 
 use std::fs;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::wait;
 
 use super::cgroup;
 use super::process::ProcessId;
@@ -40,12 +41,8 @@ pub(super) fn change(group: &Utf8Path, weight: usize) -> Option<(Utf8PathBuf, St
 pub(crate) fn await_cgroup(domain: &str) {
     let root = Utf8Path::new("/sys/fs/cgroup");
     let own = root.join("machine").join(domain).join("cpu.weight");
-    let began = Instant::now();
-    while root.join("cgroup.controllers").exists()
-        && !own.exists()
-        && began.elapsed() < CGROUP_TIMEOUT
-    {
-        std::thread::sleep(Duration::from_millis(10));
+    if root.join("cgroup.controllers").exists() {
+        wait::blocking(CGROUP_TIMEOUT, Duration::from_millis(10), || own.exists());
     }
 }
 

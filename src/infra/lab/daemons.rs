@@ -2,7 +2,9 @@
 
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use regent_model::wait;
 
 use super::LabError;
 use super::holder::{Holder, LAB, LEAVE_SESSION, PATH, START, missing};
@@ -65,15 +67,9 @@ impl Holder {
 
     /// Waits until a daemon accepts connections, or no longer does. Returns false on timeout.
     fn wait_until(self, socket: &str, answers: bool) -> bool {
-        let deadline = Instant::now() + START;
-        while self.answers(socket) != answers {
-            if Instant::now() >= deadline {
-                return false;
-            }
-            // No event reports a new socket.
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        true
+        // No event reports a new socket.
+        let pause = Duration::from_millis(10);
+        wait::blocking(START, pause, || self.answers(socket) == answers)
     }
 
     /// Whether libvirtd accepts connections.

@@ -17,6 +17,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
 pub(super) use self::end::end;
 use regent_model::config::Driver;
+use regent_model::wait::Wait;
 
 use super::{LabError, LabPaths};
 use crate::host::cgroup;
@@ -117,16 +118,15 @@ impl Holder {
         }
         // The holder is about to `exec`, during which its environment is unreadable. The mark alone is not enough: any
         // container can set it.
-        let deadline = Instant::now() + START;
+        let wait = Wait::new(START, Duration::from_millis(1));
         let holder = |process: &ProcessId| is_holder(process) && holds(*process, paths.root());
         loop {
             if let Some(process) = marked(paths.root()).into_iter().find(holder) {
                 return Ok(Self(process));
             }
-            if Instant::now() > deadline {
+            if !wait.again_blocking() {
                 return Err(start_error(paths, &log));
             }
-            std::thread::sleep(Duration::from_millis(1));
         }
     }
 

@@ -3,11 +3,12 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
 use regent_model::file::Locked;
+use regent_model::wait::Wait;
 
 use crate::host::process::ProcessId;
 
@@ -48,7 +49,7 @@ impl LockError {
 impl Lock {
     /// Takes the lock, waiting up to `timeout`. The file's directory must exist.
     pub(super) fn take(path: &Utf8Path, timeout: Duration) -> Result<Self, LockError> {
-        let deadline = Instant::now() + timeout;
+        let wait = Wait::new(timeout, Duration::from_millis(10));
         loop {
             let mut file = OpenOptions::new()
                 .read(true)
@@ -70,10 +71,8 @@ impl Lock {
                     }
                 }
                 Err(TryLockError::Error(error)) => return Err(error.into()),
-                Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
-                    // flock(2) has no timeout.
-                    std::thread::sleep(Duration::from_millis(10));
-                }
+                // flock(2) has no timeout.
+                Err(TryLockError::WouldBlock) if wait.again_blocking() => {}
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
                     file.read_to_string(&mut holder)?;

@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::file;
 use regent_model::program;
 use regent_model::sha256::Sha256;
+use regent_model::wait::Wait;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::de::DeserializeOwned;
@@ -207,7 +208,7 @@ impl Services {
 
     fn wait_ready(&self, service: &Service) -> Result<(), LabError> {
         let name = &service.name;
-        let deadline = Instant::now() + TIMEOUT;
+        let wait = Wait::new(TIMEOUT, Duration::from_millis(5));
         loop {
             // A complete PID file shows that the process has started.
             let identity = fs::read_to_string(self.file(name, "pid"));
@@ -221,11 +222,10 @@ impl Services {
                     return Ok(());
                 }
             }
-            if Instant::now() > deadline {
+            if !wait.again_blocking() {
                 let why = format!("it was not ready after {} s", TIMEOUT.as_secs());
                 return Err(self.failure(name, &why));
             }
-            std::thread::sleep(Duration::from_millis(5));
         }
     }
 

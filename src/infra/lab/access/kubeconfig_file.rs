@@ -3,10 +3,11 @@
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::file;
+use regent_model::wait::Wait;
 use serde::{Deserialize, Serialize};
 
 use super::AccessError;
@@ -121,16 +122,15 @@ impl KubeconfigFile {
     }
 
     fn wait_for_lock(&self, take: impl Fn() -> io::Result<()>) -> Result<(), AccessError> {
-        let deadline = Instant::now() + LOCK_TIMEOUT;
+        let wait = Wait::new(LOCK_TIMEOUT, Duration::from_millis(20));
         loop {
             match take() {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 taken => return taken.map_err(self.failed()),
             }
-            if Instant::now() > deadline {
+            if !wait.again_blocking() {
                 return Err(AccessError::Locked(self.lock_path()));
             }
-            std::thread::sleep(Duration::from_millis(20));
         }
     }
 

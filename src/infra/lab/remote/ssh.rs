@@ -226,6 +226,7 @@ mod tests {
 
     use super::*;
     use camino::Utf8Path;
+    use regent_model::wait::Wait;
     use std::fs;
 
     /// Runs the last argument, as an SSH server does with the command.
@@ -307,12 +308,11 @@ mod tests {
         let ssh = Ssh::start(options(directory, RUN)).unwrap();
         let first = ssh.run("asking", "echo $PPID; kill $$ && sleep 1");
         assert!(matches!(first, Err(RemoteError::Lost { .. })), "{first:?}");
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let wait = Wait::new(Duration::from_secs(10), Duration::from_millis(50));
         let pid = loop {
             match ssh.run("asking", "echo $$") {
                 Ok(pid) => break pid.trim().parse().unwrap(),
-                Err(error) if Instant::now() > deadline => panic!("{error}"),
-                Err(_) => std::thread::sleep(Duration::from_millis(50)),
+                Err(error) => assert!(wait.again_blocking(), "{error}"),
             }
         };
         let process = ProcessId::of(pid).unwrap();

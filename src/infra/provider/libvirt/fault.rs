@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use regent_model::name::NodeName;
-use regent_model::node_time;
+use regent_model::wait::Wait;
 
 use super::{DomainState, Fault, Hypervisor, ProviderError};
 
@@ -74,7 +74,7 @@ impl Hypervisor {
 
     /// Waits for a node's domain to reach a state.
     async fn settle(&self, node: &NodeName, wanted: DomainState, timeout: Duration) -> Result<()> {
-        let begun = Instant::now();
+        let wait = Wait::new(timeout, POLL_INTERVAL);
         loop {
             let name = node.clone();
             let state = self.blocking(move |inner| inner.state(&inner.domain(&name)));
@@ -82,7 +82,7 @@ impl Hypervisor {
             if last == wanted {
                 return Ok(());
             }
-            if node_time::since(begun) > timeout {
+            if !wait.again().await {
                 return Err(ProviderError::Deadline {
                     node: node.clone(),
                     wanted,
@@ -90,7 +90,6 @@ impl Hypervisor {
                     waited: timeout,
                 });
             }
-            node_time::sleep(POLL_INTERVAL).await;
         }
     }
 }

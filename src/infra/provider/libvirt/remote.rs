@@ -2,7 +2,7 @@
 //! Everything here blocks.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::Utf8PathBuf;
 use regent_model::config::RemoteUri;
@@ -10,6 +10,7 @@ use regent_model::event::Events;
 use regent_model::name::{ClusterName, LabId, NodeName};
 use regent_model::plan::render::libvirt::{self as render, Accelerator, MachineFiles, volume};
 use regent_model::plan::{NodePlan, Plan};
+use regent_model::wait::Wait;
 use regent_store::image::MachineImage;
 
 use super::connection::Libvirt;
@@ -239,15 +240,13 @@ impl RemoteQemu {
         ));
         libvirt.define(&domain, &document)?;
         let started = libvirt.start(&domain);
-        let deadline = Instant::now() + TRIAL;
+        // The VM runs for a second or two, so poll ten times a second.
+        let wait = Wait::new(TRIAL, Duration::from_millis(100));
         // QEMU pauses a VM whose CPU cannot continue.
         while started.is_ok()
             && libvirt.state(&domain)? == DomainState::Running
-            && Instant::now() < deadline
-        {
-            // The VM runs for a second or two, so poll ten times a second.
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            && wait.again_blocking()
+        {}
         let script = format!("tail -c {} {console}", console::BYTES);
         let said = self.host.run("reading the test VM's console", &script);
         forget()?;

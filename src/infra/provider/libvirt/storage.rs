@@ -2,13 +2,14 @@
 //! Everything here blocks.
 
 use std::fs::File;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::Memory;
 use regent_model::event::Event;
 use regent_model::name::ClusterName;
 use regent_model::plan::render::libvirt::volume;
+use regent_model::wait::Wait;
 use regent_model::xml::XmlError;
 use virt::error::ErrorNumber;
 use virt::storage_pool::StoragePool;
@@ -196,18 +197,13 @@ impl<'a> Pool<'a> {
 
     /// Retries, because libvirt refuses a refresh for the milliseconds in which another process creates a volume.
     fn refresh(&self) -> Result<()> {
-        let deadline = Instant::now() + BUSY;
-        loop {
-            match self.pool.refresh(0) {
-                Ok(()) => return Ok(()),
-                Err(_) if Instant::now() < deadline => {
-                    std::thread::sleep(Duration::from_millis(50));
-                }
-                Err(error) => {
-                    return Err(refused("refreshing the storage pool", volume::POOL)(error));
-                }
+        let wait = Wait::new(BUSY, Duration::from_millis(50));
+        while let Err(error) = self.pool.refresh(0) {
+            if !wait.again_blocking() {
+                return Err(refused("refreshing the storage pool", volume::POOL)(error));
             }
         }
+        Ok(())
     }
 }
 
