@@ -22,11 +22,11 @@ use super::{Arguments, Component};
 use crate::provider;
 
 /// Defines [`Impairment`] and [`Fault::ALL`]. An entry names a variant, the field of [`Arguments`] that it carries, and
-/// the module in which a struct of the same name and shape implements [`InNodeFault`].
+/// the module or enum in which a struct or variant of the same name and shape implements [`InNodeFault`].
 macro_rules! catalogue {
     (
         outside: $($outside:ident),+;
-        $($(#[$doc:meta])+ $variant:ident $(($field:ident: $type:ty))? in $module:ident,)+
+        $($(#[$doc:meta])+ $variant:ident $(($field:ident: $type:ty))? in $($scope:ident)::+,)+
     ) => {
         /// A fault that commands on a running node cause.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ macro_rules! catalogue {
         impl Impairment {
             pub(super) fn definition(self) -> Box<dyn InNodeFault> {
                 match self {
-                    $(Self::$variant $(($field))? => Box::new($module::$variant $(($field))?),)+
+                    $(Self::$variant $(($field))? => Box::new($($scope::)+$variant $(($field))?),)+
                 }
             }
         }
@@ -76,9 +76,9 @@ catalogue! {
     outside: PowerCut, Kill, Stop, Pause, LinkDown, Reset, SlowDisk;
 
     /// The node drops this percentage of incoming packets, from 1 to 100.
-    PacketLoss(percent: u8) in packet_loss,
+    PacketLoss(percent: u8) in packet_loss::Loss,
     /// The node drops this percentage of outgoing packets, from 1 to 100.
-    OutboundLoss(percent: u8) in packet_loss,
+    OutboundLoss(percent: u8) in packet_loss::Loss,
     /// The node's etcd member is isolated from its peers. Clients and the load balancer still reach its API server.
     EtcdPartition in etcd_partition,
     /// Outgoing packets are delayed by this much.
@@ -90,9 +90,9 @@ catalogue! {
     /// So little memory is left that the kubelet reports memory pressure.
     MemoryPressure in memory_pressure,
     /// The node's clock is ahead by this much.
-    ClockAhead(offset: Duration) in clock,
+    ClockAhead(offset: Duration) in clock::Jump,
     /// The node's clock is behind by this much.
-    ClockBehind(offset: Duration) in clock,
+    ClockBehind(offset: Duration) in clock::Jump,
     /// A component gets SIGKILL. The kubelet or systemd restarts it.
     ComponentKill(component: Component) in component,
     /// A component gets SIGSTOP.

@@ -176,7 +176,7 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
 pub async fn revert(site: &Site, name: &NodeName) -> Result<(), FaultError> {
     let (node, _, reach) = find_node(site, name)?;
     // A host node's server may still be booting, and then has no fault for the provider to revert.
-    let is_host = matches!(reach, Reach::Server { adopted: true, .. });
+    let is_host = reach.is_host();
     if !is_host {
         site.provider.heal(name).await?;
     }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use regent_model::config::Driver;
-use regent_model::plan::{NodeKind, NodePlan, Plan};
+use regent_model::plan::{NodePlan, Plan};
 
 /// The resources that an in-node fault may affect: only those that the node does not share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,19 +31,30 @@ pub enum Reach {
 impl Reach {
     /// The limits for a planned node.
     pub fn of(plan: &Plan, node: &NodePlan) -> Self {
-        match node.kind() {
-            kind @ (NodeKind::ServerContainer | NodeKind::Host | NodeKind::Adopted) => {
-                Self::Server {
-                    address: node.address,
-                    endpoint: plan.endpoint().port(),
-                    api: plan.layout.api_port,
-                    adopted: kind.is_host(),
-                }
-            }
-            NodeKind::Lab => Self::Lab {
+        match node.kind().is_on_server() {
+            true => Self::Server {
+                address: node.address,
+                endpoint: plan.endpoint().port(),
+                api: plan.layout.api_port,
+                adopted: node.kind().is_host(),
+            },
+            false => Self::Lab {
                 driver: plan.driver,
                 spared: plan.network.gateway,
             },
         }
+    }
+
+    /// Whether the node is the server itself, whoever installed it.
+    pub(super) fn is_host(self) -> bool {
+        matches!(self, Self::Server { adopted: true, .. })
+    }
+
+    pub(super) fn is_server_container(self) -> bool {
+        matches!(self, Self::Server { adopted: false, .. })
+    }
+
+    pub(super) fn is_lab_container(self) -> bool {
+        matches!(self, Self::Lab { driver, .. } if driver == Driver::Lxc)
     }
 }

@@ -20,12 +20,21 @@ const PORTS: [u16; 3] = [etcd::PORT, etcd::PEER_PORT, 10250];
 pub(super) const IS_NO_CONTAINER: &str =
     "[ \"$(systemd-detect-virt --container || true)\" = none ]";
 
+/// Expands a script file of the catalogue: drops its comments and indentation, and replaces `${STATE_DIR}` and each
+/// `${NAME}` of `values`. The values are not quoted, so they must not be text from a user or a cluster.
+pub(super) fn expand(file: &str, values: &[(&str, &str)]) -> String {
+    let lines = file.split_inclusive('\n').map(str::trim_start);
+    let mut script: String = lines.filter(|line| !line.starts_with('#')).collect();
+    for (name, value) in values.iter().chain(&[("STATE_DIR", STATE_DIR)]) {
+        script = script.replace(&format!("${{{name}}}"), value);
+    }
+    script
+}
+
 /// The script that injects a fault. On a server, a timer reverts it after `limit` in case regent never does.
 pub(super) fn inject(impairment: Impairment, reach: Reach, limit: &str) -> String {
-    let (fault, on_server) = (
-        impairment.definition(),
-        matches!(reach, Reach::Server { .. }),
-    );
+    let fault = impairment.definition();
+    let on_server = matches!(reach, Reach::Server { .. });
     let timer = match on_server && impairment.lasts() {
         true => revert_timer(limit),
         false => String::new(),
@@ -44,14 +53,9 @@ pub(super) fn inject(impairment: Impairment, reach: Reach, limit: &str) -> Strin
 
 /// Starts a systemd timer that reverts all faults after `limit`.
 fn revert_timer(limit: &str) -> String {
-    format!(
-        "cat >{STATE_DIR}/revert <<'revert'\n\
-         {}revert\n\
-         systemctl stop regent-revert.timer 2>/dev/null || true\n\
-         systemd-run --quiet --collect --unit regent-revert --setenv PATH=\"$PATH\" --on-active {limit} --timer-property AccuracySec=1s \
-         /bin/sh {STATE_DIR}/revert\n",
-        revert_all()
-    )
+    let revert = revert_all();
+    let values = [("REVERT", revert.trim_end()), ("LIMIT", limit)];
+    expand(include_str!("scripts/revert-timer.sh"), &values)
 }
 
 /// Every fault's part of [`revert_all`], in order.
@@ -127,20 +131,14 @@ pub(super) fn exempt_all_but(ports: &str) -> String {
 /// Recreates an nftables table that applies `rule` to every packet of `hook`, except loopback and `exempt` ones.
 pub(super) fn table(name: &str, hook: &str, exempt: &str, rule: &str) -> String {
     let link = if hook == "input" { "iif" } else { "oif" };
-    format!(
-        "nft -f - <<'end'\n\
-         table inet {name}\n\
-         delete table inet {name}\n\
-         table inet {name} {{\n\
-         chain packets {{\n\
-         type filter hook {hook} priority -300;\n\
-         {link} lo accept\n\
-         {exempt}\n\
-         {rule}\n\
-         }}\n\
-         }}\n\
-         end\n"
-    )
+    let values = [
+        ("NAME", name),
+        ("HOOK", hook),
+        ("LINK", link),
+        ("EXEMPT", exempt),
+        ("RULE", rule),
+    ];
+    expand(include_str!("scripts/table.sh"), &values)
 }
 
 /// Prints how many packets a table has dropped.

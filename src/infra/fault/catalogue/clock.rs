@@ -2,145 +2,93 @@
 
 use std::time::Duration;
 
-use regent_model::config::Driver;
 use regent_model::plan::NodePlan;
 use regent_model::plan::render::node_clock;
 
 use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::fault::script::STATE_DIR;
+use crate::fault::script::expand;
 use crate::fault::{Parameter, Reach};
 use crate::provider::Strength;
 
-pub(super) struct ClockAhead(pub(super) Duration);
+pub(super) enum Jump {
+    ClockAhead(Duration),
+    ClockBehind(Duration),
+}
 
-impl InNodeFault for ClockAhead {
+impl InNodeFault for Jump {
     fn about(&self) -> About {
-        About {
+        let ahead = About {
             name: "clock-ahead",
             alias: Some("jump-clock"),
             help: "Set the clock forward (virtual machines and host nodes)",
             parameter: Some(Parameter::Offset),
             effect: Effect::Degraded,
             on_server: ServerImpact::WholeServer,
+        };
+        match self {
+            Self::ClockAhead(_) => ahead,
+            Self::ClockBehind(_) => About {
+                name: "clock-behind",
+                alias: None,
+                help: "Set the clock back (virtual machines and host nodes)",
+                ..ahead
+            },
         }
     }
 
     fn describe(&self, node: &str) -> String {
-        format!("{node}'s clock is {} s ahead", self.0.as_secs())
-    }
-
-    fn strength(&self, node: &NodePlan, reach: Reach) -> Strength {
-        strength(node, reach)
-    }
-
-    fn inject(&self, _: Reach) -> String {
-        jump('+', self.0)
-    }
-
-    fn revert(&self) -> Revert {
-        restore()
-    }
-
-    fn measure(&self, _: Reach) -> String {
-        NOW.to_owned()
-    }
-
-    fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
-        let by = measured.value - jiff::Timestamp::now().as_second();
-        (
-            format!("{}'s clock is {by} s ahead", measured.node),
-            is_off(by, self.0),
-        )
-    }
-}
-
-pub(super) struct ClockBehind(pub(super) Duration);
-
-impl InNodeFault for ClockBehind {
-    fn about(&self) -> About {
-        About {
-            name: "clock-behind",
-            alias: None,
-            help: "Set the clock back (virtual machines and host nodes)",
-            parameter: Some(Parameter::Offset),
-            effect: Effect::Degraded,
-            on_server: ServerImpact::WholeServer,
+        match self {
+            Self::ClockAhead(by) => format!("{node}'s clock is {} s ahead", by.as_secs()),
+            Self::ClockBehind(by) => format!("{node}'s clock is {} s behind", by.as_secs()),
         }
     }
 
-    fn describe(&self, node: &str) -> String {
-        format!("{node}'s clock is {} s behind", self.0.as_secs())
-    }
-
     fn strength(&self, node: &NodePlan, reach: Reach) -> Strength {
-        strength(node, reach)
-    }
-
-    fn inject(&self, _: Reach) -> String {
-        jump('-', self.0)
-    }
-
-    fn revert(&self) -> Revert {
-        restore()
-    }
-
-    fn measure(&self, _: Reach) -> String {
-        NOW.to_owned()
-    }
-
-    fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
-        let Measurement {
-            node,
-            value,
-            started,
-            ..
-        } = *measured;
-        // A clock that could not be read does not count as behind.
-        let by = if value > 0 { started - value } else { 0 };
-        (
-            format!("{node}'s clock is {by} s behind"),
-            is_off(by, self.0),
-        )
-    }
-}
-
-const NOW: &str = "date +%s";
-
-fn strength(node: &NodePlan, reach: Reach) -> Strength {
-    match reach {
-        _ if node_clock::runs_on(node) => {
+        if node_clock::runs_on(node) {
             Strength::Missing("with `hypervisor.slowdown`, the node keeps resetting its date")
-        }
-        Reach::Lab {
-            driver: Driver::Lxc,
-            ..
-        } => Strength::Missing("containers share the host's clock; this needs virtual machines"),
-        Reach::Server { adopted: false, .. } => {
+        } else if reach.is_lab_container() {
+            Strength::Missing("containers share the host's clock; this needs virtual machines")
+        } else if reach.is_server_container() {
             Strength::Missing("the node shares its server's clock with other workloads")
+        } else {
+            Strength::Full
         }
-        Reach::Lab { .. } | Reach::Server { .. } => Strength::Full,
     }
-}
 
-/// Saves the boot time first. With the uptime, that gives the right time whatever sets the clock meanwhile.
-fn jump(sign: char, by: Duration) -> String {
-    format!(
-        "[ -f {STATE_DIR}/clock ] || awk -v now=\"$(date +%s.%N)\" '{{ printf \"%.3f\\n\", now - $1 }}' /proc/uptime >{STATE_DIR}/clock\n\
-         date --set=\"{sign}{} seconds\" >/dev/null\n",
-        by.as_secs()
-    )
-}
+    fn inject(&self, _: Reach) -> String {
+        let offset = match self {
+            Self::ClockAhead(by) => format!("+{}", by.as_secs()),
+            Self::ClockBehind(by) => format!("-{}", by.as_secs()),
+        };
+        let script = include_str!("../scripts/jump-clock.sh");
+        expand(script, &[("OFFSET", &offset)])
+    }
 
-fn restore() -> Revert {
-    Revert {
-        stage: Stage::Clock,
-        commands: format!(
-            "[ ! -f {STATE_DIR}/clock ] ||\n\
-             date --set=\"@$(awk -v boot=\"$(cat {STATE_DIR}/clock)\" '{{ printf \"%.3f\", boot + $1 }}' /proc/uptime)\" >/dev/null\n"
-        ),
-        ..Revert::default()
+    fn revert(&self) -> Revert {
+        Revert {
+            stage: Stage::Clock,
+            commands: expand(include_str!("../scripts/restore-clock.sh"), &[]),
+            ..Revert::default()
+        }
+    }
+
+    fn measure(&self, _: Reach) -> String {
+        "date +%s".to_owned()
+    }
+
+    fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
+        let Measurement { node, value, .. } = *measured;
+        let now = jiff::Timestamp::now().as_second();
+        let (by, wanted, direction) = match *self {
+            Self::ClockAhead(wanted) => (value - now, wanted, "ahead"),
+            // A clock that could not be read does not count as behind.
+            Self::ClockBehind(wanted) if value <= 0 => (0, wanted, "behind"),
+            Self::ClockBehind(wanted) => (measured.started - value, wanted, "behind"),
+        };
+        let statement = format!("{node}'s clock is {by} s {direction}");
+        (statement, is_off(by, wanted))
     }
 }
 

@@ -171,8 +171,8 @@ fn strength(component: Component, node: &NodePlan) -> Strength {
 
 /// Returns the unit of a component that is a service.
 fn unit(component: Component, reach: Reach) -> &'static str {
-    match (component, reach) {
-        (Component::Haproxy, Reach::Server { adopted: true, .. }) => Balancer::ON_HOST.haproxy,
+    match component {
+        Component::Haproxy if reach.is_host() => Balancer::ON_HOST.haproxy,
         _ => component.name(),
     }
 }

@@ -1,30 +1,16 @@
 //! `disk-full`: a file takes every free block of the disk that etcd writes to.
 
-use regent_model::config::Driver;
 use regent_model::plan::NodePlan;
 
 use crate::fault::Reach;
 use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::fault::script::STATE_DIR;
+use crate::fault::script::expand;
 use crate::provider::Strength;
 
 /// Sets `data` to etcd's directory, or to the kubelet's on a node without etcd.
-const DATA: &str = "data=$REGENT_ETCD_DATA; [ -d $data ] || data=/var/lib/kubelet\n";
-
-/// Takes every free block, including root's reserve. The file is unlinked, so its blocks are freed when the last process
-/// that has it open ends, at the latest at a reboot.
-const FILL: &str = "exec 3>>$data/.regent-ballast
-rm $data/.regent-ballast
-size=$(($(stat --file-system --format '%f * %S' $data)))
-at=0
-while [ $size -ge 4096 ]; do
-if fallocate --offset $at --length $size /proc/self/fd/3 2>/dev/null; then at=$((at + size)); else size=$((size / 2)); fi
-done
-dd if=/dev/zero bs=4096 >&3 2>/dev/null
-sleep infinity &
-";
+const DATA: &str = "data=$REGENT_ETCD_DATA; [ -d $data ] || data=/var/lib/kubelet";
 
 pub(super) struct DiskFull;
 
@@ -45,25 +31,18 @@ impl InNodeFault for DiskFull {
     }
 
     fn strength(&self, _: &NodePlan, reach: Reach) -> Strength {
-        match reach {
-            Reach::Lab {
-                driver: Driver::Lxc,
-                ..
-            } => Strength::Missing("containers share the host's disk; this needs virtual machines"),
-            Reach::Server { adopted: false, .. } => {
-                Strength::Missing("the node shares its server's disk with other workloads")
-            }
-            Reach::Lab { .. } | Reach::Server { .. } => Strength::Full,
+        if reach.is_lab_container() {
+            Strength::Missing("containers share the host's disk; this needs virtual machines")
+        } else if reach.is_server_container() {
+            Strength::Missing("the node shares its server's disk with other workloads")
+        } else {
+            Strength::Full
         }
     }
 
     fn inject(&self, _: Reach) -> String {
-        format!(
-            "cat >{STATE_DIR}/fill <<'fill'\n\
-             {DATA}{FILL}fill\n\
-             systemctl stop regent-ballast.service 2>/dev/null || true\n\
-             systemd-run --quiet --collect --unit regent-ballast --setenv REGENT_ETCD_DATA=$REGENT_ETCD_DATA --service-type forking /bin/sh {STATE_DIR}/fill\n"
-        )
+        let script = include_str!("../scripts/fill-disk.sh");
+        expand(script, &[("FIND_DATA", DATA)])
     }
 
     fn revert(&self) -> Revert {
@@ -75,7 +54,7 @@ impl InNodeFault for DiskFull {
     }
 
     fn measure(&self, _: Reach) -> String {
-        format!("{DATA}df --output=avail -B 4096 $data | tail -n 1")
+        format!("{DATA}\ndf --output=avail -B 4096 $data | tail -n 1")
     }
 
     fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {

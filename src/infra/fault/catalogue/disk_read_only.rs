@@ -8,7 +8,7 @@ use crate::fault::Reach;
 use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
 };
-use crate::fault::script::STATE_DIR;
+use crate::fault::script::expand;
 use crate::provider::Strength;
 
 /// The mount source that identifies the overlay.
@@ -42,12 +42,8 @@ impl InNodeFault for DiskReadOnly {
     }
 
     fn inject(&self, _: Reach) -> String {
-        format!(
-            "mkdir -p {STATE_DIR}/nothing\n\
-             grep -q '^{READ_ONLY} ' /proc/mounts ||\n\
-             mount -t overlay -o lowerdir=$REGENT_ETCD_DATA:{STATE_DIR}/nothing {READ_ONLY} $REGENT_ETCD_DATA\n\
-             pkill --signal KILL --exact --ns $$ --nslist net etcd || true\n"
-        )
+        let script = include_str!("../scripts/protect-etcd.sh");
+        expand(script, &[("SOURCE", READ_ONLY)])
     }
 
     fn revert(&self) -> Revert {
@@ -61,12 +57,7 @@ impl InNodeFault for DiskReadOnly {
     }
 
     fn measure(&self, _: Reach) -> String {
-        // Counts the mount namespaces in which a write succeeds: the node's own, and that of etcd's pod.
-        "for root in '' $(pgrep --exact --ns $$ --nslist net etcd | sed 's|.*|/proc/&/root|'); do\n\
-         file=$root$REGENT_ETCD_DATA/.regent-probe\n\
-         ! touch $file 2>/dev/null || { rm -f $file; echo $root; }\n\
-         done | wc -l"
-            .to_owned()
+        expand(include_str!("../scripts/count-writable.sh").trim_end(), &[])
     }
 
     fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {

@@ -39,7 +39,7 @@ impl InNodeFault for PacketDelay {
     }
 
     fn inject(&self, reach: Reach) -> String {
-        let delay = self.0.as_millis();
+        let delay = self.0.as_millis().to_string();
         let link = match reach {
             Reach::Lab { spared, .. } => {
                 format!("link=$(ip -o route get {spared} | sed 's/.* dev \\([^ ]*\\).*/\\1/')\n")
@@ -48,13 +48,8 @@ impl InNodeFault for PacketDelay {
         };
         let rule = format!("meta priority set {QUEUE}4");
         let queued = script::table(TABLE, "postrouting", &script::exempt_outbound(reach), &rule);
-        // On deletion the kernel restores only its default discipline (handle 0), so any other must not be replaced.
-        format!(
-            "{link}tc qdisc delete dev \"$link\" root handle {QUEUE} 2>/dev/null || true\n\
-             tc qdisc show dev \"$link\" | grep -q ' 0: root' || {{ echo \"somebody has set up a queue for $link\" >&2; exit 1; }}\n\
-             tc qdisc add dev \"$link\" root handle {QUEUE} prio bands 4\n\
-             tc qdisc add dev \"$link\" parent {QUEUE}4 netem delay {delay}ms limit 100000\n{queued}"
-        )
+        let file = include_str!("../scripts/delay-packets.sh");
+        link + &script::expand(file, &[("QUEUE", QUEUE), ("DELAY", &delay)]) + &queued
     }
 
     fn revert(&self) -> Revert {

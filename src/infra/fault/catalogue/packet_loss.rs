@@ -10,22 +10,38 @@ use crate::provider::Strength;
 const INBOUND: &str = "regent-loss";
 const OUTBOUND: &str = "regent-outbound-loss";
 
-pub(super) struct PacketLoss(pub(super) u8);
+pub(super) enum Loss {
+    PacketLoss(u8),
+    OutboundLoss(u8),
+}
 
-impl InNodeFault for PacketLoss {
+impl InNodeFault for Loss {
     fn about(&self) -> About {
-        About {
+        let inbound = About {
             name: "packet-loss",
             alias: Some("lose-packets"),
             help: "Drop a percentage of incoming packets",
             parameter: Some(Parameter::Percent),
             effect: Effect::Degraded,
             on_server: ServerImpact::NodeOnly,
+        };
+        match self {
+            Self::PacketLoss(_) => inbound,
+            Self::OutboundLoss(_) => About {
+                name: "outbound-loss",
+                alias: None,
+                help: "Drop a percentage of outgoing packets",
+                ..inbound
+            },
         }
     }
 
     fn describe(&self, node: &str) -> String {
-        format!("{node} loses {} % of the packets that it receives", self.0)
+        let (percent, verb) = match self {
+            Self::PacketLoss(percent) => (percent, "receives"),
+            Self::OutboundLoss(percent) => (percent, "sends"),
+        };
+        format!("{node} loses {percent} % of the packets that it {verb}")
     }
 
     fn strength(&self, _: &NodePlan, reach: Reach) -> Strength {
@@ -33,66 +49,33 @@ impl InNodeFault for PacketLoss {
     }
 
     fn inject(&self, reach: Reach) -> String {
-        let exempt = script::exempt_inbound(reach);
-        script::table(INBOUND, "input", &exempt, &drop_rule(self.0))
+        match *self {
+            Self::PacketLoss(percent) => {
+                let exempt = script::exempt_inbound(reach);
+                script::table(INBOUND, "input", &exempt, &drop_rule(percent))
+            }
+            Self::OutboundLoss(percent) => {
+                let exempt = script::exempt_outbound(reach);
+                script::table(OUTBOUND, "output", &exempt, &drop_rule(percent))
+            }
+        }
     }
 
     fn revert(&self) -> Revert {
         Revert {
-            tables: &[INBOUND],
+            tables: match self {
+                Self::PacketLoss(_) => &[INBOUND],
+                Self::OutboundLoss(_) => &[OUTBOUND],
+            },
             ..Revert::default()
         }
     }
 
     fn measure(&self, _: Reach) -> String {
-        script::count_dropped(INBOUND)
-    }
-
-    fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
-        script::has_dropped(measured)
-    }
-
-    fn needs_traffic(&self) -> bool {
-        true
-    }
-}
-
-pub(super) struct OutboundLoss(pub(super) u8);
-
-impl InNodeFault for OutboundLoss {
-    fn about(&self) -> About {
-        About {
-            name: "outbound-loss",
-            alias: None,
-            help: "Drop a percentage of outgoing packets",
-            parameter: Some(Parameter::Percent),
-            effect: Effect::Degraded,
-            on_server: ServerImpact::NodeOnly,
-        }
-    }
-
-    fn describe(&self, node: &str) -> String {
-        format!("{node} loses {} % of the packets that it sends", self.0)
-    }
-
-    fn strength(&self, _: &NodePlan, reach: Reach) -> Strength {
-        script::packet_strength(reach)
-    }
-
-    fn inject(&self, reach: Reach) -> String {
-        let exempt = script::exempt_outbound(reach);
-        script::table(OUTBOUND, "output", &exempt, &drop_rule(self.0))
-    }
-
-    fn revert(&self) -> Revert {
-        Revert {
-            tables: &[OUTBOUND],
-            ..Revert::default()
-        }
-    }
-
-    fn measure(&self, _: Reach) -> String {
-        script::count_dropped(OUTBOUND)
+        script::count_dropped(match self {
+            Self::PacketLoss(_) => INBOUND,
+            Self::OutboundLoss(_) => OUTBOUND,
+        })
     }
 
     fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
