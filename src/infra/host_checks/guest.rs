@@ -18,8 +18,8 @@ use regent_model::plan::render::libvirt::Accelerator;
 use regent_model::program;
 use serde::{Deserialize, Serialize};
 
-use super::examine::libvirt_driver;
 use super::facts;
+use crate::lab::holder::libvirt_driver;
 
 /// The file in the state directory that caches the last KVM test. If it is missing, the test runs again.
 pub const TRIAL: &str = "guest-trial.json";
@@ -159,7 +159,8 @@ impl QemuInstall {
         let lacking = |what: &str| Guests::Lacking(format!("{what} is not installed"));
         let qemu = program::find(&program).ok_or_else(|| lacking(&program))?;
         program::find("qemu-img").ok_or_else(|| lacking("qemu-img"))?;
-        libvirt_driver("qemu").ok_or_else(|| lacking("libvirt's qemu driver"))?;
+        let driver = libvirt_driver("qemu").unwrap_or_default();
+        driver.ok_or_else(|| lacking("libvirt's qemu driver"))?;
         let version = version(&qemu)
             .ok_or_else(|| Guests::DoNot(format!("cannot read the version of {program}")))?;
         Ok(Self { qemu, version })
@@ -185,24 +186,11 @@ impl QemuInstall {
         let output = Command::new("timeout")
             .args(["--signal=KILL", BOOT_TIMEOUT])
             .arg(&self.qemu)
-            .args([
-                "-accel", "kvm", "-machine", "q35", "-cpu", "host", "-m", "256",
-            ])
-            .args([
-                "-nodefaults",
-                "-no-user-config",
-                "-no-reboot",
-                "-display",
-                "none",
-            ])
-            .args([
-                "-serial",
-                "stdio",
-                "-kernel",
-                kernel.as_str(),
-                "-initrd",
-                initrd.as_str(),
-            ])
+            .args(["-accel", "kvm", "-machine", "q35"])
+            .args(["-cpu", "host", "-m", "256"])
+            .args(["-nodefaults", "-no-user-config", "-no-reboot"])
+            .args(["-display", "none", "-serial", "stdio"])
+            .args(["-kernel", kernel.as_str(), "-initrd", initrd.as_str()])
             .args(["-append", "console=ttyS0 regent.probe panic=-1"])
             .stdin(Stdio::null())
             .output()
@@ -264,13 +252,8 @@ fn version(qemu: &Utf8Path) -> Option<String> {
     let output = Command::new(qemu).arg("--version").output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let line = text.lines().next()?;
-    Some(
-        line.trim_start_matches("QEMU emulator version")
-            .trim()
-            .to_owned(),
-    )
-    .filter(|version| !version.is_empty())
-    .map(|version| format!("QEMU {version}"))
+    let version = line.trim_start_matches("QEMU emulator version").trim();
+    (!version.is_empty()).then(|| format!("QEMU {version}"))
 }
 
 fn release() -> String {

@@ -3,16 +3,19 @@
 mod environment;
 mod examine;
 mod facts;
+mod findings;
 mod guest;
+mod kernel;
 mod machines;
+mod programs;
+mod resources;
 
-pub use environment::set_umask;
-pub use environment::{PROXIES, callers_umask, restore_umask};
-pub use examine::{Finding, State, examine, for_labs, for_machines, overlay};
-pub use examine::{
-    doubtful, examine_for_servers, examine_prebuilt, finding, fine, for_egress, for_services,
-    missing,
-};
+pub use environment::{PROXIES, callers_umask, restore_umask, set_umask};
+pub use examine::{examine, examine_for_servers, examine_prebuilt, for_labs, for_machines};
+pub use findings::{Finding, State, doubtful, finding, fine, missing};
 pub(crate) use guest::BOOT_MARKER;
 pub use guest::{Guests, TRIAL, accelerator, emulation_doubt, guests, try_guest};
+pub use kernel::for_services;
 pub use machines::for_planned_machines;
+pub use programs::for_egress;
+pub use resources::overlay;

@@ -236,27 +236,21 @@ fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
     let script = directory.join(SCRIPT.0);
     fs::write(&script, format!("{LEAVE_SESSION}{}", SCRIPT.1))
         .map_err(LabError::io("writing", &script))?;
-    let installed = libvirt_drivers()?;
     for (driver, package) in parts(driver) {
-        let name = format!("libvirt_driver_{driver}.so");
-        let Some(installed) = installed
-            .iter()
-            .map(|place| place.join(&name))
-            .find(|file| file.exists())
-        else {
+        let Some(installed) = libvirt_driver(driver)? else {
             return Err(LabError::Missing {
                 tool: format!("libvirt's {driver} driver"),
                 package,
             });
         };
-        let link = drivers.join(name);
+        let link = drivers.join(installed.file_name().unwrap_or_default());
         std::os::unix::fs::symlink(&installed, &link).map_err(LabError::io("creating", &link))?;
     }
     Ok(())
 }
 
-/// Returns where libvirt's drivers may be installed: `/usr/lib/ARCHITECTURE/libvirt` on Debian, `/usr/lib64` elsewhere.
-pub(crate) fn libvirt_drivers() -> Result<Vec<Utf8PathBuf>, LabError> {
+/// Finds an installed libvirt driver: below `/usr/lib/ARCHITECTURE/libvirt` on Debian, `/usr/lib64` elsewhere.
+pub(crate) fn libvirt_driver(name: &str) -> Result<Option<Utf8PathBuf>, LabError> {
     let library = Utf8Path::new("/usr/lib");
     let mut places = vec![Utf8PathBuf::from("/usr/lib64"), library.to_owned()];
     for entry in library
@@ -265,10 +259,9 @@ pub(crate) fn libvirt_drivers() -> Result<Vec<Utf8PathBuf>, LabError> {
     {
         places.push(entry.map_err(LabError::io("reading", library))?.into_path());
     }
-    Ok(places
-        .into_iter()
-        .map(|place| place.join("libvirt/connection-driver"))
-        .collect())
+    let file = format!("libvirt/connection-driver/libvirt_driver_{name}.so");
+    let mut files = places.iter().map(|place| place.join(&file));
+    Ok(files.find(|file| file.exists()))
 }
 
 /// Reads one line within `timeout`. Returns a partial line if the other side closes first.

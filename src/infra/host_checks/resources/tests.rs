@@ -1,6 +1,7 @@
 use regent_testing::skipped;
 
 use super::*;
+use crate::host_checks::State;
 
 /// The check reports a directory that cannot hold an overlay, and leaves nothing behind.
 #[test]

@@ -1,0 +1,67 @@
+//! The result of a check.
+
+use serde::Serialize;
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The object of the check.
+    pub subject: String,
+    /// The outcome.
+    #[serde(flatten)]
+    pub state: State,
+}
+
+/// The outcome of a check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "state", rename_all = "camelCase")]
+pub enum State {
+    /// The check passed.
+    Fine {
+        /// The observed fact.
+        what: String,
+    },
+    /// A warning: regent works, with limits.
+    Doubtful {
+        /// The observed fact and its consequence.
+        what: String,
+        /// The suggested remedy.
+        mend: String,
+    },
+    /// The check failed.
+    Missing {
+        /// The observed fact.
+        what: String,
+        /// The command or action that repairs it.
+        mend: String,
+    },
+}
+
+#[doc(hidden)]
+pub fn finding(subject: impl Into<String>, state: State) -> Finding {
+    Finding {
+        subject: subject.into(),
+        state,
+    }
+}
+
+#[doc(hidden)]
+pub fn fine(what: impl Into<String>) -> State {
+    State::Fine { what: what.into() }
+}
+
+#[doc(hidden)]
+pub fn missing(what: impl Into<String>, remedy: impl Into<String>) -> State {
+    State::Missing {
+        what: what.into(),
+        mend: remedy.into(),
+    }
+}
+
+#[doc(hidden)]
+pub fn doubtful(what: impl Into<String>, remedy: impl Into<String>) -> State {
+    State::Doubtful {
+        what: what.into(),
+        mend: remedy.into(),
+    }
+}
