@@ -7,7 +7,7 @@ use camino::Utf8PathBuf;
 use regent_clients::kubernetes::TemplateCache;
 use regent_model::event::Events;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan, Plan};
+use regent_model::plan::Plan;
 use tokio_util::sync::CancellationToken;
 
 use crate::lab::{Lab, Record};
@@ -110,26 +110,19 @@ impl Site {
             .nodes()
             .filter(|node| secrets.hosts.contains_key(&node.name));
         for planned in recorded.chain(&plan.nodes) {
-            let NodePlan {
-                name,
-                address,
-                machine,
-                ..
-            } = planned;
+            let (name, address) = (&planned.name, planned.address);
             let host = secrets
                 .hosts
                 .get(name)
                 .ok_or_else(|| SiteError::NoHostKey(name.clone()))?;
-            let node = match machine {
-                None => Node::new(name, *address, &secrets.client, host)?,
+            let node = match &planned.machine {
+                None => Node::new(name, address, &secrets.client, host)?,
                 Some(machine) => {
-                    let way = match planned.kind() {
-                        NodeKind::Host | NodeKind::Adopted => {
-                            provider::way_to_host(machine, host, &secrets.client)
-                        }
-                        NodeKind::Lab | NodeKind::ServerContainer => provider::way_in(machine),
+                    let way = match planned.kind().is_host() {
+                        true => provider::way_to_host(machine, host, &secrets.client),
+                        false => provider::way_in(machine),
                     };
-                    Node::through(way, name, *address, &secrets.client, host)?
+                    Node::through(way, name, address, &secrets.client, host)?
                 }
             };
             nodes.insert(name.clone(), node.with_layout(&plan.layout));

@@ -67,11 +67,8 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// Capability: keeping disks. Stops a node and moves its disk aside, so that the next [`Self::ensure_node`] creates
     /// a new one. Returns the disk's new path, if it had one. Idempotent.
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
-        let refused = ProviderError::Missing {
-            node: node.clone(),
-            action: "set aside",
-            why: "this provider cannot keep its disk; save the data on the server, then remove the server",
-        };
+        let why = "this provider cannot keep its disk; save the data on the server, then remove the server";
+        let refused = ProviderError::cannot("set aside", node, why);
         async { Err(refused) }.boxed()
     }
 
@@ -108,11 +105,7 @@ pub trait Provider: fmt::Debug + Send + Sync {
             Strength::Missing(why) => why,
             Strength::Full | Strength::Weaker(_) => "the provider does not implement this fault",
         };
-        let refused = ProviderError::Missing {
-            node: node.clone(),
-            action: fault.verb(),
-            why,
-        };
+        let refused = ProviderError::unsupported(node, fault, why);
         async { Err(refused) }.boxed()
     }
 
@@ -205,6 +198,11 @@ impl DomainState {
     /// Whether the domain has processes, running or suspended.
     pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Running | Self::Paused)
+    }
+
+    /// Whether a fault can be injected in this state. Only a power cut works on a paused node.
+    pub(super) fn allows(self, fault: Fault) -> bool {
+        self == Self::Running || (self == Self::Paused && fault == Fault::PowerCut)
     }
 }
 

@@ -12,6 +12,8 @@ use regent_model::xml::XmlError;
 use super::{DomainState, Fault};
 use crate::lab::RemoteError;
 
+pub(super) type Result<T, E = ProviderError> = std::result::Result<T, E>;
+
 /// Why a provider's operation failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -242,10 +244,21 @@ impl ProviderError {
     /// The error for a fault that cannot be injected into a node.
     #[doc(hidden)]
     pub fn unsupported(node: &NodeName, fault: Fault, why: &'static str) -> Self {
-        Self::Missing {
+        Self::cannot(fault.verb(), node, why)
+    }
+
+    /// The error for an action that the provider does not support.
+    pub(super) fn cannot(action: &'static str, node: &NodeName, why: &'static str) -> Self {
+        let node = node.clone();
+        Self::Missing { node, action, why }
+    }
+
+    /// The error for an action that the node's state does not allow.
+    pub(super) fn in_state(action: &'static str, node: &NodeName, state: DomainState) -> Self {
+        Self::State {
             node: node.clone(),
-            action: fault.verb(),
-            why,
+            state,
+            action,
         }
     }
 
@@ -253,9 +266,9 @@ impl ProviderError {
     pub(super) fn io(
         subject: &impl ToString,
         doing: &'static str,
-        path: &Utf8Path,
+        path: impl AsRef<Utf8Path>,
     ) -> impl FnOnce(io::Error) -> Self {
-        let (subject, path) = (subject.to_string(), path.to_owned());
+        let (subject, path) = (subject.to_string(), path.as_ref().to_owned());
         move |source| Self::Io {
             subject,
             doing,

@@ -13,13 +13,12 @@ mod open;
 pub use api::{Answer, Boot, DomainChange, DomainState, NodeMedia, Provider};
 pub use capabilities::Capabilities;
 pub use error::ProviderError;
-pub use fault::{Fault, SLOW_DISK, Strength};
-pub use fault::{LIMIT, limit};
+pub use fault::{Fault, LIMIT, SLOW_DISK, Strength, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
-pub use machines::Installation;
 pub use machines::{
-    HostSettings, OUTAGE_DIR, SERVER_PROXY, UNINSTALL, inspection, way_in, way_to_host,
+    HostSettings, Installation, OUTAGE_DIR, SERVER_PROXY, UNINSTALL, inspection, way_in,
+    way_to_host,
 };
 pub use open::connect;
 pub(crate) use open::sweep;

@@ -10,7 +10,7 @@ use virt::domain::{Domain, DomainState as State};
 use virt::error::{Error, ErrorNumber};
 
 use super::closing::Connection;
-use super::{DomainState, ProviderError, events, throttle};
+use super::{DomainState, ProviderError, Result, events, throttle};
 use crate::lab::{LabLocation, RemoteHost};
 
 /// A connection. libvirt's are safe to use from several threads at once.
@@ -35,8 +35,6 @@ const SUSPEND_ATTEMPTS: u32 = 10;
 
 /// The pause after a failed suspend, multiplied by the number of attempts so far.
 const SUSPEND_BACKOFF: Duration = Duration::from_millis(100);
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 impl Libvirt {
     /// Connects to a lab's libvirt.
@@ -125,10 +123,7 @@ impl Libvirt {
 
     /// Returns the host's ends of the running domain's interfaces.
     pub(super) fn interfaces(&self, name: &str) -> Result<Vec<String>> {
-        let domain = self
-            .connect
-            .lookup_domain_by_name(name)
-            .map_err(refused("looking for", name))?;
+        let domain = self.existing(name, "looking for")?;
         render::interfaces(&document(&domain, name)?).map_err(ProviderError::xml("reading", name))
     }
 
@@ -172,16 +167,12 @@ impl Libvirt {
         names.collect()
     }
 
-    /// Checks that QEMU is installed and offers this accelerator. The error is libvirt's message.
-    pub(super) fn offers(
-        &self,
-        accelerator: render::Accelerator,
-    ) -> std::result::Result<(), String> {
+    /// Checks that QEMU is installed and offers this accelerator.
+    pub(super) fn offers(&self, accelerator: render::Accelerator) -> Result<(), Error> {
         let kind = Some(accelerator.domain_type());
         self.connect
             .domain_capabilities(None, Some("x86_64"), Some("q35"), kind, 0)
             .map(drop)
-            .map_err(|error| error.message().to_owned())
     }
 
     /// The `+UID:+GID` that QEMU runs as, if libvirt reports it.
@@ -216,13 +207,9 @@ impl Libvirt {
 
     /// Whether a virtual machine has saved memory, from which its next start resumes.
     pub(super) fn has_memory(&self, name: &str) -> Result<bool> {
-        let saved = self
-            .domain(name)?
-            .map(|domain| domain.has_managed_save(0))
-            .transpose();
-        Ok(saved
-            .map_err(refused("reading the state of", name))?
-            .unwrap_or(false))
+        let domain = self.domain(name)?;
+        let saved = domain.map_or(Ok(false), |domain| domain.has_managed_save(0));
+        saved.map_err(refused("reading the state of", name))
     }
 
     /// Presses the domain's power button.
@@ -306,13 +293,14 @@ impl Libvirt {
         &self,
         name: &str,
         doing: &'static str,
-        act: impl FnOnce(&Domain) -> std::result::Result<(), Error>,
+        act: impl FnOnce(&Domain) -> Result<(), Error>,
     ) -> Result<()> {
-        let domain = self
-            .connect
-            .lookup_domain_by_name(name)
-            .map_err(refused(doing, name))?;
-        act(&domain).map_err(refused(doing, name))
+        act(&self.existing(name, doing)?).map_err(refused(doing, name))
+    }
+
+    fn existing(&self, name: &str, doing: &'static str) -> Result<Domain> {
+        let found = self.connect.lookup_domain_by_name(name);
+        found.map_err(refused(doing, name))
     }
 
     fn domain(&self, name: &str) -> Result<Option<Domain>> {
@@ -343,10 +331,7 @@ fn state(domain: &Domain, name: &str) -> Result<DomainState> {
     })
 }
 
-pub(super) fn absent<T>(
-    found: std::result::Result<T, Error>,
-    number: ErrorNumber,
-) -> std::result::Result<Option<T>, Error> {
+pub(super) fn absent<T>(found: Result<T, Error>, number: ErrorNumber) -> Result<Option<T>, Error> {
     match found {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.code() == number.into() => Ok(None),

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use regent_model::config;
 use regent_model::event::Events;
 use regent_model::name::NodeName;
@@ -12,11 +12,11 @@ use tokio::sync::broadcast;
 
 use super::connection::Libvirt;
 use super::driver::{self, Driver, Guest, Plug};
-use super::{DomainChange, DomainState, Fault, NodeMedia, ProviderError, SLOW_DISK, Strength};
+use super::{
+    DomainChange, DomainState, Fault, NodeMedia, ProviderError, Result, SLOW_DISK, Strength,
+};
 use crate::host::{cgroup, cpu_weight};
 use crate::lab::LabLocation;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// The state behind a connection to a lab's libvirt.
 #[derive(Debug)]
@@ -62,8 +62,7 @@ impl Inner {
             config::Driver::Lxc => cgroup::freeze(domain),
             config::Driver::Qemu => Ok(false),
         };
-        let path = Utf8Path::new(domain);
-        match frozen.map_err(ProviderError::io(node, "suspending", path))? {
+        match frozen.map_err(ProviderError::io(node, "suspending", domain))? {
             false => self.libvirt.suspend(domain),
             true => {
                 DomainChange::tell(&self.changes, node, "suspended", DomainState::Paused);
@@ -79,7 +78,7 @@ impl Inner {
         }
         let holder = self.place.holder.map(|holder| holder.0);
         let thawed = cgroup::of_container(domain, holder).and_then(|groups| cgroup::thaw(&groups));
-        thawed.map_err(ProviderError::io(node, "resuming", Utf8Path::new(domain)))?;
+        thawed.map_err(ProviderError::io(node, "resuming", domain))?;
         DomainChange::tell(&self.changes, node, "resumed", DomainState::Running);
         Ok(())
     }
@@ -166,20 +165,9 @@ impl Inner {
         }
         let domain = self.domain(node);
         let state = self.state(&domain)?;
-        let refused = ProviderError::State {
-            node: node.clone(),
-            state,
-            action: fault.verb(),
-        };
-        let Some(process) = self.driver.find(&self.place, &domain)? else {
-            return Err(refused);
-        };
-        // Only a power cut works on a paused node.
-        let alive = state == DomainState::Running
-            || (state == DomainState::Paused && fault == Fault::PowerCut);
-        if !alive {
-            return Err(refused);
-        }
+        let refused = ProviderError::in_state(fault.verb(), node, state);
+        let process = self.driver.find(&self.place, &domain)?;
+        let process = process.filter(|_| state.allows(fault)).ok_or(refused)?;
         self.check_owner(node)?;
         let guest = self.guest(node, &domain);
         let before = Instant::now();
@@ -209,11 +197,7 @@ impl Inner {
                 self.driver.clear(&self.guest(node, &domain))?;
                 self.start(node, &domain)
             }
-            state @ DomainState::Undefined => Err(ProviderError::State {
-                node: node.clone(),
-                state,
-                action: "start",
-            }),
+            state @ DomainState::Undefined => Err(ProviderError::in_state("start", node, state)),
         }
     }
 

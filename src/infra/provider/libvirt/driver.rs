@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use jiff::Timestamp;
 use regent_model::config;
 use regent_model::file;
@@ -11,14 +11,12 @@ use regent_model::name::{ClusterName, NodeName};
 use regent_model::plan::{NodePlan, Plan};
 
 use super::connection::Libvirt;
-use super::{Fault, NodeMedia, ProviderError, Strength, host, lxc, qemu, remote};
+use super::{Fault, NodeMedia, ProviderError, Result, Strength, host, lxc, qemu, remote};
 use crate::host::process::ProcessId;
 use crate::lab::LabLocation;
 
 /// After a SIGKILL the kernel ends a node's processes in a few ms; more only if a disk hangs.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// A node as a driver sees it.
 #[derive(Clone, Copy)]
@@ -42,7 +40,8 @@ pub(super) enum Plug {
     Out,
 }
 
-/// Runs one kind of node. Every method blocks, and can be repeated after an interruption.
+/// Runs one kind of node. Every method blocks, and can be repeated after an interruption. The defaults are for
+/// virtual machines.
 pub(super) trait Driver: fmt::Debug + Send + Sync {
     /// Creates everything that the node's domain refers to, and returns the domain's XML.
     fn prepare(
@@ -131,10 +130,14 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
     }
 
     /// Sets a running node's link up or down.
-    fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()>;
+    fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
+        qemu::plug(guest, plan, state)
+    }
 
     /// How fully this driver supports a fault.
-    fn strength(&self, fault: Fault) -> Strength;
+    fn strength(&self, fault: Fault) -> Strength {
+        qemu::strength(fault)
+    }
 
     /// The end of the node's console output, if it has a console.
     fn console(&self, guest: &Guest<'_>) -> Option<Vec<u8>>;
@@ -155,7 +158,7 @@ pub(super) fn kill(
     process: ProcessId,
     release: impl Fn() -> std::io::Result<()>,
 ) -> Result<()> {
-    let failed = |error| ProviderError::io(node, "killing", Utf8Path::new("its process"))(error);
+    let failed = |error| ProviderError::io(node, "killing", "its process")(error);
     process.kill().map_err(failed)?;
     match process
         .wait_released(KILL_TIMEOUT, release)

@@ -1,13 +1,11 @@
-//! Injects and reverts faults through libvirt, and waits for the domain's state to follow.
+//! Injects faults through libvirt, and waits for the domain's state to follow.
 
 use std::time::{Duration, Instant};
 
 use regent_model::name::NodeName;
 use regent_model::wait::Wait;
 
-use super::{DomainState, Fault, Hypervisor, ProviderError};
-
-type Result<T> = std::result::Result<T, ProviderError>;
+use super::{DomainState, Fault, Hypervisor, ProviderError, Result};
 
 /// libvirt reports a node's end within milliseconds, but later on a host that is busy starting other nodes.
 const STATE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -20,10 +18,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(200);
 
 impl Hypervisor {
     pub(super) async fn impose(&self, node: &NodeName, fault: Fault) -> Result<Instant> {
-        let name = node.clone();
-        let before = self
-            .blocking(move |inner| inner.inject(&name, fault))
-            .await?;
+        let injected = self.on_node(node, move |inner, node| inner.inject(node, fault));
+        let before = injected.await?;
         match fault {
             // A power cut returns at once, and libvirt notices it by itself. The others do not change the state.
             Fault::PowerCut | Fault::LinkDown | Fault::Reset | Fault::SlowDisk => {}
@@ -40,32 +36,24 @@ impl Hypervisor {
         Ok(before)
     }
 
-    pub(super) async fn undo(&self, node: &NodeName) -> Result<()> {
-        self.bury(node).await?;
-        let name = node.clone();
-        self.blocking(move |inner| inner.heal(&name)).await
-    }
-
     /// Waits until libvirt has noticed that a dead node is off, because it refuses to start the node before that.
     /// Destroys the domain if libvirt does not notice. About once in several hundred power cuts, it reports a
     /// container as running minutes after its processes are gone.
     pub(super) async fn bury(&self, node: &NodeName) -> Result<()> {
-        let name = node.clone();
-        let unnoticed = self
-            .blocking(move |inner| {
-                let domain = inner.domain(&name);
-                let state = inner.state(&domain)?;
-                Ok(state.is_active() && inner.driver.find(&inner.place, &domain)?.is_none())
-            })
-            .await?;
-        if !unnoticed {
+        let unnoticed = self.on_node(node, |inner, node| {
+            let domain = inner.domain(node);
+            let state = inner.state(&domain)?;
+            Ok(state.is_active() && inner.driver.find(&inner.place, &domain)?.is_none())
+        });
+        if !unnoticed.await? {
             return Ok(());
         }
         match self.settle(node, DomainState::Off, STATE_TIMEOUT).await {
             Err(ProviderError::Deadline { .. }) => {
-                let name = node.clone();
-                self.blocking(move |inner| inner.libvirt.destroy(&inner.domain(&name)))
-                    .await?;
+                let destroyed = self.on_node(node, |inner, node| {
+                    inner.libvirt.destroy(&inner.domain(node))
+                });
+                destroyed.await?;
                 self.settle(node, DomainState::Off, STATE_TIMEOUT).await
             }
             result => result,
@@ -76,8 +64,7 @@ impl Hypervisor {
     async fn settle(&self, node: &NodeName, wanted: DomainState, timeout: Duration) -> Result<()> {
         let wait = Wait::new(timeout, POLL_INTERVAL);
         loop {
-            let name = node.clone();
-            let state = self.blocking(move |inner| inner.state(&inner.domain(&name)));
+            let state = self.on_node(node, |inner, node| inner.state(&inner.domain(node)));
             let last = state.await?;
             if last == wanted {
                 return Ok(());

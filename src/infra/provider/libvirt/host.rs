@@ -9,9 +9,8 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::file::{self, ReadError};
 use regent_model::name::NodeName;
 
-use super::{Boot, NodeMedia, ProviderError};
-
-type Result<T> = std::result::Result<T, ProviderError>;
+use super::{Boot, NodeMedia, ProviderError, Result};
+use crate::host::files::ignore_missing;
 
 /// Creates a path atomically, unless it exists: `make` creates it under a temporary name, which is then renamed.
 pub(super) fn create_once(
@@ -32,7 +31,7 @@ pub(super) fn create_once(
 const BOOT: &str = "boot.json";
 
 /// Reads the image of the node with this directory.
-pub(super) fn boots(directory: &Utf8Path) -> std::result::Result<Option<Boot>, ReadError> {
+pub(super) fn boots(directory: &Utf8Path) -> Result<Option<Boot>, ReadError> {
     file::read_json(&directory.join(BOOT))
 }
 
@@ -64,28 +63,19 @@ pub(super) fn make_directory(node: &NodeName, directory: &Utf8Path, mode: u32) -
 }
 
 /// Removes a path. Succeeds if it is already gone.
-pub(super) fn remove_if_exists(
+pub(super) fn remove_if_exists<'a>(
     subject: &str,
-    remove: impl Fn(&Utf8Path) -> io::Result<()>,
-    path: &Utf8Path,
+    remove: impl FnOnce(&'a Utf8Path) -> io::Result<()>,
+    path: &'a Utf8Path,
 ) -> Result<()> {
-    match remove(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(ProviderError::io(&subject, "removing", path)(error))
-        }
-        _ => Ok(()),
-    }
+    ignore_missing(remove(path)).map_err(ProviderError::io(&subject, "removing", path))
 }
 
 /// Removes the directories that an external libvirt keeps for a removed network.
 pub(super) fn remove_network_traces(network: &str) -> Result<()> {
     let directory = Utf8Path::new("/run/libvirt/network").join(network);
-    remove_if_exists(
-        network,
-        |path| fs::remove_dir(path),
-        &directory.join("ports"),
-    )?;
-    remove_if_exists(network, |path| fs::remove_dir(path), &directory)
+    remove_if_exists(network, fs::remove_dir, &directory.join("ports"))?;
+    remove_if_exists(network, fs::remove_dir, &directory)
 }
 
 /// Runs a program, and fails unless it exits with 0.
@@ -107,9 +97,7 @@ pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
     // The C library's message, which `cp` repeats for every file.
     if said.contains("No space left on device") {
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        return Err(ProviderError::io(node, "running", Utf8Path::new(&program))(
-            full,
-        ));
+        return Err(ProviderError::io(node, "running", &program)(full));
     }
     Err(failed(match said.is_empty() {
         true => output.status.to_string(),

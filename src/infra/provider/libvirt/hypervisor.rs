@@ -15,8 +15,8 @@ use tokio::sync::broadcast;
 use super::connection::Libvirt;
 use super::domains::Inner;
 use super::{
-    Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,
-    console,
+    Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Result,
+    Strength, console,
 };
 use super::{driver, host};
 use crate::lab::Lab;
@@ -25,8 +25,6 @@ use crate::provider::blocking;
 /// A connection to the lab's libvirt, with its driver. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Hypervisor(Arc<Inner>);
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// The capacity of the event channel: a few events for each of a dozen nodes.
 const CHANGES: usize = 256;
@@ -114,13 +112,11 @@ impl Provider for Hypervisor {
     }
 
     fn remove_node<'a>(&'a self, node: &'a NodeName, _: bool) -> Answer<'a, ()> {
-        let node = node.clone();
-        self.blocking(move |inner| inner.remove(&node)).boxed()
+        self.on_node(node, Inner::remove)
     }
 
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
-        let node = node.clone();
-        self.blocking(move |inner| inner.set_aside(&node)).boxed()
+        self.on_node(node, Inner::set_aside)
     }
 
     fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>> {
@@ -154,12 +150,10 @@ impl Provider for Hypervisor {
     /// The node's process on its host (PID 1 of a container, QEMU of a virtual machine) and when it started. A guest that
     /// reboots by itself keeps its QEMU.
     fn boot_identity<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<String>> {
-        let node = node.clone();
-        self.blocking(move |inner| {
-            let process = inner.driver.find(&inner.place, &inner.domain(&node))?;
+        self.on_node(node, |inner, node| {
+            let process = inner.driver.find(&inner.place, &inner.domain(node))?;
             Ok(process.map(|process| format!("{}@{}", process.pid, process.started)))
         })
-        .boxed()
     }
 
     fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
@@ -168,7 +162,8 @@ impl Provider for Hypervisor {
                 // A reboot of the host has stopped the network.
                 self.ensure_network().await?;
             }
-            self.undo(node).await
+            self.bury(node).await?;
+            self.on_node(node, Inner::heal).await
         }
         .boxed()
     }
@@ -190,9 +185,9 @@ impl Provider for Hypervisor {
     }
 
     fn accelerator<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Accelerator>> {
-        let node = node.clone();
-        self.blocking(move |inner| inner.libvirt.accelerator(&inner.domain(&node)))
-            .boxed()
+        self.on_node(node, |inner, node| {
+            inner.libvirt.accelerator(&inner.domain(node))
+        })
     }
 
     fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
@@ -201,19 +196,27 @@ impl Provider for Hypervisor {
     }
 
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
-        let name = node.clone();
-        let said = self.blocking(move |inner| {
-            let said = inner
-                .driver
-                .console(&inner.guest(&name, &inner.domain(&name)));
-            Ok(said.map(|said| console::legible(&said)))
+        let text = self.on_node(node, |inner, node| {
+            let domain = inner.domain(node);
+            let output = inner.driver.console(&inner.guest(node, &domain));
+            Ok(output.map(|output| console::legible(&output)))
         });
-        async { said.await.ok()?.filter(|said| !said.is_empty()) }.boxed()
+        async { text.await.ok()?.filter(|text| !text.is_empty()) }.boxed()
     }
 }
 
 impl Hypervisor {
-    pub(super) async fn blocking<T: Send + 'static>(
+    /// Runs blocking work on one node.
+    pub(super) fn on_node<T: Send + 'static>(
+        &self,
+        node: &NodeName,
+        work: impl FnOnce(&Inner, &NodeName) -> Result<T> + Send + 'static,
+    ) -> Answer<'_, T> {
+        let node = node.clone();
+        self.blocking(move |inner| work(inner, &node)).boxed()
+    }
+
+    async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {

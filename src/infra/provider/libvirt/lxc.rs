@@ -17,14 +17,12 @@ use regent_store::image::{DATABASES, link_tree};
 
 use super::driver::{self, Driver, Guest, Plug};
 use super::host::{boots, create_once, first_boot, make_directory, remove_if_exists, run};
-use super::{Boot, Fault, NodeMedia, ProviderError, Strength, identity};
+use super::{Boot, Fault, NodeMedia, ProviderError, Result, Strength, identity};
 use crate::host::cgroup;
 use crate::host::links::Links;
 use crate::host::process::{self, ProcessId};
 use crate::lab::LabLocation;
 use crate::node::NodeFile;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// System containers.
 #[derive(Debug)]
@@ -103,7 +101,7 @@ impl Driver for Lxc {
         let before = Instant::now();
         links
             .down()
-            .map_err(ProviderError::io(node, "switching off", network()))?;
+            .map_err(ProviderError::io(node, "switching off", NETWORK))?;
         self.kill(node, domain, process)?;
         Ok(before)
     }
@@ -115,7 +113,7 @@ impl Driver for Lxc {
             Plug::In => links.up(),
             Plug::Out => links.down(),
         }
-        .map_err(ProviderError::io(guest.node, "switching", network()))
+        .map_err(ProviderError::io(guest.node, "switching", NETWORK))
     }
 
     /// Bypasses libvirt, which sends SIGTERM and, 1.6 s later, SIGKILL (`virCgroupKillPainfully`). That would be a
@@ -141,19 +139,10 @@ impl Driver for Lxc {
     }
 
     fn end(&self, guest: &Guest<'_>) -> Result<()> {
-        let Guest {
-            place,
-            node,
-            domain,
-            ..
-        } = *guest;
+        let (place, node, domain) = (guest.place, guest.node, guest.domain);
         cgroups(guest)
             .and_then(|directories| cgroup::kill(&directories))
-            .map_err(ProviderError::io(
-                node,
-                "stopping the processes of",
-                Utf8Path::new(domain),
-            ))?;
+            .map_err(ProviderError::io(node, "stopping the processes of", domain))?;
         clear_cgroups(guest)?;
         let root = place.node(node).join("root");
         if is_mounted(place, node)? {
@@ -167,25 +156,13 @@ impl Driver for Lxc {
 
     /// Removes empty directories, a socket and a log. A private lab removes them with its directory.
     fn remove_traces(&self, domain: &str) -> Result<()> {
-        let libvirt = Utf8Path::new("/run/libvirt/lxc");
-        for place in ["dev", "devpts", "fuse"] {
-            remove_if_exists(
-                domain,
-                |path| fs::remove_dir(path),
-                &libvirt.join(format!("{domain}.{place}")),
-            )?;
+        let runtime = |suffix| Utf8PathBuf::from(format!("/run/libvirt/lxc/{domain}.{suffix}"));
+        for directory in ["dev", "devpts", "fuse"].map(runtime) {
+            remove_if_exists(domain, fs::remove_dir, &directory)?;
         }
-        remove_if_exists(
-            domain,
-            |path| fs::remove_file(path),
-            &libvirt.join(format!("{domain}.sock")),
-        )?;
-        let logs = Utf8Path::new("/var/log/libvirt/lxc");
-        remove_if_exists(
-            domain,
-            |path| fs::remove_file(path),
-            &logs.join(format!("{domain}.log")),
-        )
+        remove_if_exists(domain, fs::remove_file, &runtime("sock"))?;
+        let log = Utf8PathBuf::from(format!("/var/log/libvirt/lxc/{domain}.log"));
+        remove_if_exists(domain, fs::remove_file, &log)
     }
 
     fn strength(&self, fault: Fault) -> Strength {
@@ -228,26 +205,21 @@ fn cgroups(guest: &Guest<'_>) -> io::Result<Vec<Utf8PathBuf>> {
 
 /// Removes the cgroups of dead containers, each of which would delay the kubelet by seconds.
 fn clear_cgroups(guest: &Guest<'_>) -> Result<()> {
+    let Guest { node, domain, .. } = *guest;
     cgroups(guest)
         .and_then(|directories| cgroup::remove(&directories))
-        .map_err(ProviderError::io(
-            guest.node,
-            "removing the cgroups of",
-            Utf8Path::new(guest.domain),
-        ))
+        .map_err(ProviderError::io(node, "removing the cgroups of", domain))
 }
 
 /// The host's ends of a running node's cables.
 fn links(guest: &Guest<'_>) -> Result<Links> {
     let names = guest.libvirt.interfaces(guest.domain)?;
     let holder = guest.place.holder.map(|holder| holder.0);
-    Links::find(holder, &names).map_err(ProviderError::io(guest.node, "looking for", network()))
+    Links::find(holder, &names).map_err(ProviderError::io(guest.node, "looking for", NETWORK))
 }
 
 /// The name of a node's interfaces in errors.
-fn network() -> &'static Utf8Path {
-    Utf8Path::new("the network")
-}
+const NETWORK: &str = "the network";
 
 /// Remounts an existing node's root. After a host reboot, an external libvirt still knows the node, and would start it
 /// on an empty directory.
@@ -317,7 +289,7 @@ fn copy_images(node: &NodeName, from: &Utf8Path, to: &Utf8Path) -> Result<()> {
         Ok(()) => {}
         // Links cannot cross file systems, nor mounts of the same one.
         Err(error) if error.source.kind() == io::ErrorKind::CrossesDevices => {
-            remove_if_exists(node.as_str(), |path| fs::remove_dir_all(path), to)?;
+            remove_if_exists(node.as_str(), fs::remove_dir_all, to)?;
             let arguments = ["--archive", "--", from.as_str(), to.as_str()];
             return run(node, Command::new("cp").args(arguments));
         }

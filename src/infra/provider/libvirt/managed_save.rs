@@ -11,9 +11,7 @@ use regent_model::name::NodeName;
 use virt::domain::Domain;
 
 use super::domains::Inner;
-use super::{DomainState, ProviderError};
-
-type Result<T> = std::result::Result<T, ProviderError>;
+use super::{DomainState, ProviderError, Result};
 
 impl Inner {
     /// Saves a paused VM's memory and stops it. Does nothing if this lab keeps no memory.

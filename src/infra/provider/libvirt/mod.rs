@@ -22,6 +22,7 @@ mod storage;
 mod throttle;
 mod upload;
 
+use super::error::Result;
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, SLOW_DISK,
     Strength, identity,

@@ -37,10 +37,7 @@ impl Inner {
             return Ok(false);
         };
         let root = self.place.node(&node.name).join(share::DIRECTORY);
-        let failed = |doing: &'static str, path: &Utf8Path| {
-            let path = path.to_owned();
-            move |error: io::Error| ProviderError::io(&node.name, doing, &path)(error)
-        };
+        let failed = |doing, path: &Utf8Path| ProviderError::io(&node.name, doing, path.to_owned());
         let points = self.place.mounts();
         let points = points.map_err(failed("listing the mounts below", &root))?;
         let below = points.iter().filter_map(|it| it.strip_prefix(&root).ok());

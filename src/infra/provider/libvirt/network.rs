@@ -5,10 +5,8 @@ use regent_model::plan::render::libvirt as render;
 use virt::error::ErrorNumber;
 use virt::network::Network;
 
-use super::ProviderError;
 use super::connection::{Libvirt, absent, refused};
-
-type Result<T> = std::result::Result<T, ProviderError>;
+use super::{ProviderError, Result};
 
 impl Libvirt {
     /// Defines and starts the lab's network. Idempotent.
@@ -23,10 +21,7 @@ impl Libvirt {
                 .define_network_xml(document)
                 .map_err(refused("defining the network", name))?,
         };
-        if !network
-            .is_active()
-            .map_err(refused("reading the state of the network", name))?
-        {
+        if !is_active(&network, name)? {
             network
                 .create()
                 .map_err(refused("starting the network", name))?;
@@ -42,10 +37,7 @@ impl Libvirt {
         if !is_of_lab(&network, lab, name)? {
             return Ok(false);
         }
-        if network
-            .is_active()
-            .map_err(refused("reading the state of the network", name))?
-        {
+        if is_active(&network, name)? {
             network
                 .destroy()
                 .map_err(refused("stopping the network", name))?;
@@ -71,4 +63,9 @@ fn is_of_lab(network: &Network, lab: &LabId, name: &str) -> Result<bool> {
         .xml_desc(0)
         .map_err(refused("reading the network", name))?;
     Ok(render::network_tag(&document).as_ref() == Some(lab))
+}
+
+fn is_active(network: &Network, name: &str) -> Result<bool> {
+    let failed = refused("reading the state of the network", name);
+    network.is_active().map_err(failed)
 }

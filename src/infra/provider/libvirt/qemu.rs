@@ -16,12 +16,10 @@ use regent_store::image::MachineImage;
 
 use super::driver::{self, Driver, Guest, Plug};
 use super::host::{create_once, first_boot, make_directory, remove_if_exists, run};
-use super::{Boot, Fault, NodeMedia, ProviderError, Strength, console, identity};
+use super::{Boot, Fault, NodeMedia, ProviderError, Result, Strength, console, identity};
 use crate::host::process::{self, ProcessId};
 use crate::host_checks;
 use crate::lab::LabLocation;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// Virtual machines.
 #[derive(Debug, Default)]
@@ -82,15 +80,7 @@ impl Driver for Qemu {
 
     fn remove_traces(&self, domain: &str) -> Result<()> {
         let log = Utf8Path::new("/var/log/libvirt/qemu").join(format!("{domain}.log"));
-        remove_if_exists(domain, |path| fs::remove_file(path), &log)
-    }
-
-    fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
-        plug(guest, plan, state)
-    }
-
-    fn strength(&self, fault: Fault) -> Strength {
-        strength(fault)
+        remove_if_exists(domain, fs::remove_file, &log)
     }
 
     fn console(&self, guest: &Guest<'_>) -> Option<Vec<u8>> {

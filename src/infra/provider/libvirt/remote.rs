@@ -14,15 +14,13 @@ use regent_model::wait::Wait;
 use regent_store::image::MachineImage;
 
 use super::connection::Libvirt;
-use super::driver::{Driver, Guest, Plug};
+use super::driver::{Driver, Guest};
 use super::storage::Pool;
-use super::{DomainState, Fault, NodeMedia, ProviderError, Strength, console, identity, qemu};
+use super::{DomainState, NodeMedia, ProviderError, Result, console, identity, qemu};
 use crate::host::process::{ProcessId, started};
 use crate::host_checks;
 use crate::lab::{LabLocation, RemoteError, RemoteHost};
 use crate::node::script_file;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// The test VM reaches init in one or two seconds; the rest is for a busy host.
 const TRIAL: Duration = Duration::from_secs(15);
@@ -117,11 +115,8 @@ impl Driver for RemoteQemu {
 
     /// libvirt can copy a volume and cannot rename one.
     fn can_set_aside(&self, node: &NodeName) -> Result<()> {
-        Err(ProviderError::Missing {
-            node: node.clone(),
-            action: "set aside",
-            why: "regent cannot keep a disk on a remote host; save it there, then remove the domain and its volume with `virsh`",
-        })
+        let why = "regent cannot keep a disk on a remote host; save it there, then remove the domain and its volume with `virsh`";
+        Err(ProviderError::cannot("set aside", node, why))
     }
 
     fn remove_traces(&self, domain: &str) -> Result<()> {
@@ -144,14 +139,6 @@ impl Driver for RemoteQemu {
         self.host
             .run("removing a network's runtime files", &script)?;
         Ok(())
-    }
-
-    fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
-        qemu::plug(guest, plan, state)
-    }
-
-    fn strength(&self, fault: Fault) -> Strength {
-        qemu::strength(fault)
     }
 
     fn console(&self, guest: &Guest<'_>) -> Option<Vec<u8>> {
@@ -181,7 +168,7 @@ impl RemoteQemu {
         }
         let boots = match libvirt.offers(Accelerator::Kvm) {
             Ok(()) => self.try_guest((libvirt, lab), plan, &trial, image)?,
-            Err(why) => Err(why),
+            Err(error) => Err(error.message().to_owned()),
         };
         let Err(why) = boots else {
             return Ok(Accelerator::Kvm);
@@ -201,7 +188,7 @@ impl RemoteQemu {
         plan: &Plan,
         name: &NodeName,
         image: &MachineImage,
-    ) -> Result<std::result::Result<(), String>> {
+    ) -> Result<Result<(), String>> {
         let domain = format!("{}-{name}", plan.cluster);
         let machine = render::Machine {
             accelerator: Accelerator::Kvm,
@@ -284,9 +271,9 @@ pub fn examine_host(uri: &RemoteUri) -> Result<String> {
     let libvirt = Libvirt::far(&host)?;
     libvirt
         .offers(Accelerator::Emulated)
-        .map_err(|message| ProviderError::NoQemu {
+        .map_err(|error| ProviderError::NoQemu {
             host: uri.host().to_owned(),
-            message,
+            message: error.message().to_owned(),
         })?;
     let root = "+0:+0";
     if let Some(owner) = libvirt.qemu_owner()?.filter(|owner| owner != root) {

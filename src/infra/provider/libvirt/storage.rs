@@ -15,12 +15,10 @@ use virt::error::ErrorNumber;
 use virt::storage_pool::StoragePool;
 use virt::storage_vol::StorageVol;
 
-use super::ProviderError;
 use super::connection::{Libvirt, absent, refused};
 use super::upload;
+use super::{ProviderError, Result};
 use crate::lab::RemoteHost;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// regent's pool on another host.
 pub(super) struct Pool<'a> {
@@ -86,16 +84,8 @@ impl<'a> Pool<'a> {
         // Name it after the lab, which only one process changes at a time. Another lab may be uploading the same image.
         let partial = volume::of_domain(&format!("{cluster}-partial"), name);
         self.remove(&partial)?;
-        let failed = |message: String| ProviderError::Upload {
-            file: image.to_owned(),
-            host: self.host.uri().host().to_owned(),
-            message,
-        };
-        let file = File::open(image).map_err(|error| failed(error.to_string()))?;
-        let total = file
-            .metadata()
-            .map_err(|error| failed(error.to_string()))?
-            .len();
+        let file = File::open(image).map_err(self.upload_error(image))?;
+        let total = file.metadata().map_err(self.upload_error(image))?.len();
         let made = self.create(
             &partial,
             &written(volume::raw_volume(&partial, total, false))?,
@@ -112,7 +102,7 @@ impl<'a> Pool<'a> {
                     .emit(Event::Progress { what, done, total });
             }
         })
-        .map_err(|error| failed(error.to_string()))?;
+        .map_err(self.upload_error(image))?;
         let script = format!(
             "cd {} && sync -- '{partial}' && mv -T -- '{partial}' '{name}'",
             volume::DIRECTORY
@@ -136,13 +126,15 @@ impl<'a> Pool<'a> {
         self.remove(name)?;
         let document = written(volume::raw_volume(name, content.len() as u64, true))?;
         let made = self.create(name, &document)?;
-        upload::bytes(&self.libvirt.connect, &made, content).map_err(|error| {
-            ProviderError::Upload {
-                file: name.into(),
-                host: self.host.uri().host().to_owned(),
-                message: error.to_string(),
-            }
-        })
+        upload::bytes(&self.libvirt.connect, &made, content).map_err(self.upload_error(name.into()))
+    }
+
+    fn upload_error<E: ToString>(&self, file: &Utf8Path) -> impl FnOnce(E) -> ProviderError {
+        move |error| ProviderError::Upload {
+            file: file.to_owned(),
+            host: self.host.uri().host().to_owned(),
+            message: error.to_string(),
+        }
     }
 
     /// Removes the volumes whose names match.
@@ -213,6 +205,6 @@ const BUSY: Duration = Duration::from_secs(5);
 /// The number of bytes between progress events: a few per second.
 const PROGRESS: u64 = 32 << 20;
 
-fn written(document: std::result::Result<String, XmlError>) -> Result<String> {
+fn written(document: Result<String, XmlError>) -> Result<String> {
     document.map_err(ProviderError::xml("writing", volume::POOL))
 }

@@ -5,10 +5,8 @@ use std::time::Instant;
 use regent_model::name::NodeName;
 
 use super::nodes::Inner;
-use super::{DomainState, Fault, Machine, ProviderError, Strength, outage};
+use super::{DomainState, Fault, Machine, ProviderError, Result, Strength, outage};
 use crate::provider::limit;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 const OPERATION: &str = "injecting a fault into its node";
 
@@ -48,49 +46,29 @@ impl Inner {
             return Err(missing(why));
         }
         let state = self.state(machine, node)?;
-        let alive = state == DomainState::Running
-            || (state == DomainState::Paused && fault == Fault::PowerCut);
-        if !alive {
-            return Err(ProviderError::State {
-                node: node.clone(),
-                state,
-                action: fault.verb(),
-            });
+        if !state.allows(fault) {
+            return Err(ProviderError::in_state(fault.verb(), node, state));
         }
         if machine.kind.is_host() {
             return self.inject_into_host(machine, node, fault);
         }
         let limit = limit();
-        let fault_to = |what: &str| machine.call(OPERATION, &format!("fault {limit} {what}"));
-        let before = Instant::now();
-        let change = match fault {
-            Fault::PowerCut => {
-                fault_to("cut")?;
-                Some(("stopped", DomainState::Off))
-            }
-            Fault::Kill => {
-                fault_to("end")?;
-                Some(("stopped", DomainState::Off))
-            }
-            // A shutdown takes as long as the node's services need to stop.
-            Fault::Stop => {
-                machine.send(OPERATION, &["fault", &limit, "stop"], |_| Ok(()))?;
-                Some(("shutdown", DomainState::Off))
-            }
-            Fault::Pause => {
-                fault_to("freeze FROZEN 1")?;
-                Some(("suspended", DomainState::Paused))
-            }
-            Fault::LinkDown => {
-                fault_to("silence")?;
-                None
-            }
-            Fault::Reset => {
-                fault_to("reset")?;
-                None
-            }
+        let (function, change) = match fault {
+            Fault::PowerCut => ("cut", Some(("stopped", DomainState::Off))),
+            Fault::Kill => ("end", Some(("stopped", DomainState::Off))),
+            Fault::Stop => ("stop", Some(("shutdown", DomainState::Off))),
+            Fault::Pause => ("freeze FROZEN 1", Some(("suspended", DomainState::Paused))),
+            Fault::LinkDown => ("silence", None),
+            Fault::Reset => ("reset", None),
             Fault::SlowDisk => return Err(missing("it is not supported on servers")),
         };
+        let before = Instant::now();
+        if fault == Fault::Stop {
+            // A shutdown takes as long as the node's services need to stop.
+            machine.call_long(OPERATION, &["fault", &limit, function])?;
+        } else {
+            machine.call(OPERATION, &format!("fault {limit} {function}"))?;
+        }
         if let Some((change, state)) = change {
             self.tell(node, change, state);
         }

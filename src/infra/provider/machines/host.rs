@@ -12,8 +12,7 @@ use std::process::ChildStdin;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-pub use self::installation::Installation;
-pub use self::installation::{HostSettings, inspection};
+pub use self::installation::{HostSettings, Installation, inspection};
 use regent_clients::kubernetes;
 use regent_model::certificate;
 use regent_model::config::layout::TOOLS_DIR;
@@ -26,11 +25,9 @@ use super::image_bundle::ImageBundle;
 use super::machine::with_arguments;
 use super::nodes::Inner;
 use super::pack::pack;
-use super::{DomainState, Machine, ProviderError};
+use super::{DomainState, Machine, ProviderError, Result};
 use crate::node::quoted;
 use crate::os;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// The script that does all work on a host node's server. Its first argument names a function.
 pub(super) const SCRIPT: &str = concat!(

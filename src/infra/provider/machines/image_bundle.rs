@@ -12,9 +12,7 @@ use regent_model::sha256::Sha256;
 use regent_store as store;
 
 use super::offer::{ImageReceiver, Offer};
-use super::{Machine, ProviderError};
-
-type Result<T> = std::result::Result<T, ProviderError>;
+use super::{Machine, ProviderError, Result};
 
 /// Sends an image uncompressed.
 pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Result<()> {
@@ -44,7 +42,7 @@ impl ImageBundle<'_> {
     /// Uploads and unpacks the image.
     pub(super) fn send(&self) -> Result<()> {
         self.upload()?;
-        self.discard_on_error(self.run("unpacking an image", &["use_up", self.name]))
+        self.unpack_with("use_up")
     }
 
     /// Uploads the file, and returns its size and hash. Resumes a partial upload, and restarts if the result is
@@ -94,14 +92,12 @@ impl ImageBundle<'_> {
         (&self.file).seek(SeekFrom::Start(byte)).map(|_| &self.file)
     }
 
-    /// Calls a function of the script that may take long.
-    fn run(&self, doing: &'static str, function: &[&str]) -> Result<()> {
-        self.machine.send(doing, function, |_| Ok(()))
-    }
-
-    /// Removes the compressed file after a failure. It may be damaged, and the next attempt recreates it.
-    fn discard_on_error(&self, taken: Result<()>) -> Result<()> {
-        taken.inspect_err(|_| drop(fs::remove_file(self.path)))
+    /// Unpacks the image with a function of the script. Removes the compressed file after a failure: it may be damaged,
+    /// and the next attempt recreates it.
+    fn unpack_with(&self, function: &str) -> Result<()> {
+        self.machine
+            .call_long("unpacking an image", &[function, self.name])
+            .inspect_err(|_| drop(fs::remove_file(self.path)))
     }
 
     /// The image's name in the store, without the suffixes of a part that stays packed.
@@ -133,7 +129,7 @@ impl ImageReceiver for ImageBundle<'_> {
     }
 
     fn unpack(&self) -> Result<()> {
-        self.discard_on_error(self.run("unpacking an image", &["open", self.name]))
+        self.unpack_with("open")
     }
 
     fn withdraw(&self) -> Result<()> {
@@ -146,14 +142,10 @@ impl ImageReceiver for ImageBundle<'_> {
     fn fetch(&self, offer: &Offer) -> Result<()> {
         self.note(&format!("fetching {} from {}", self.title(), offer.by));
         let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
-        let function = [
-            "fetch",
-            &bytes,
-            &sha256,
-            &offer.address.to_string(),
-            self.name,
-        ];
-        self.run("fetching an image", &function).or_else(|error| {
+        let address = offer.address.to_string();
+        let function = ["fetch", &bytes, &sha256, &address, self.name];
+        let fetched = self.machine.call_long("fetching an image", &function);
+        fetched.or_else(|error| {
             self.note(&chain(&error));
             self.send()
         })

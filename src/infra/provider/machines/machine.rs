@@ -15,12 +15,10 @@ use regent_model::name::LabId;
 use regent_model::plan::NodeKind;
 use regent_model::sha256::Sha256;
 
-use super::{DomainState, ProviderError, outage};
+use super::{DomainState, ProviderError, Result, outage};
 use crate::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
 use crate::node::{KeyPair, Transport, quoted};
 use crate::os;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// The script that receives images on a server, and runs a container node there.
 pub(super) const SCRIPT: &str = concat!(os::script!(), include_str!("node.sh"));
@@ -88,11 +86,6 @@ impl Machine {
         }
     }
 
-    /// Whether the server's owner has made it a node, and not regent.
-    pub(super) fn is_adopted(&self) -> bool {
-        self.kind == NodeKind::Adopted
-    }
-
     /// Calls a function of the script, and returns its output.
     pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
         self.call_in(SCRIPT, doing, function)
@@ -137,7 +130,7 @@ impl Machine {
 
     fn log_in(&self) -> Result<Shell> {
         let host = self.login.host();
-        let unmade = || ProviderError::io(&host, "creating", "a directory for ssh".into());
+        let unmade = || ProviderError::io(&host, "creating", "a directory for ssh");
         let mut private = tempfile::Builder::new();
         private.permissions(Permissions::from_mode(0o700));
         let directory = private.tempdir().map_err(unmade())?;
@@ -154,6 +147,11 @@ impl Machine {
             shared_login: Box::new(shared_login),
             _directory: directory,
         })
+    }
+
+    /// Calls a function of the script that may take long. There is no timeout.
+    pub(super) fn call_long(&self, doing: &'static str, function: &[&str]) -> Result<()> {
+        self.send(doing, function, |_| Ok(()))
     }
 
     /// Calls a function of the script with `input` writing its standard input. There is no timeout.
@@ -175,10 +173,7 @@ impl Machine {
         script: &str,
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<String> {
-        let failed = |said: String| {
-            let host = self.login.host().to_owned();
-            ProviderError::from(RemoteError::Refused { host, doing, said })
-        };
+        let failed = |message: &str| self.refused(doing, message);
         let login = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
             Shell::Open { shared_login, .. } => (**shared_login).clone(),
             Shell::None | Shell::Unreached(..) => self.login.clone(),
@@ -186,11 +181,14 @@ impl Machine {
         let (output, written) = lab::Shell::upload(&login, doing, script, input)?;
         match (output.status, written) {
             (0, Ok(())) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            (0, Err(error)) => Err(failed(error.to_string())),
-            _ => Err(failed(
-                first_error_lines(&output.stderr[..]).trim().to_owned(),
-            )),
+            (0, Err(error)) => Err(failed(&error.to_string())),
+            _ => Err(failed(first_error_lines(&output.stderr[..]).trim())),
         }
+    }
+
+    fn refused(&self, doing: &'static str, message: &str) -> ProviderError {
+        let (host, said) = (self.login.host().to_owned(), message.to_owned());
+        RemoteError::Refused { host, doing, said }.into()
     }
 
     /// Reads the node's status.
@@ -212,14 +210,7 @@ impl Machine {
             Some("paused") => DomainState::Paused,
             Some("running") if is_killed => DomainState::Off,
             Some("running") => DomainState::Running,
-            _ => {
-                return Err(RemoteError::Refused {
-                    host: self.login.host().to_owned(),
-                    doing: "checking the node's state",
-                    said: said.trim().to_owned(),
-                }
-                .into());
-            }
+            _ => return Err(self.refused("checking the node's state", said.trim())),
         };
         let boot = words.next().filter(|_| !is_killed).map(str::to_owned);
         Ok(NodeStatus { owner, state, boot })

@@ -11,13 +11,13 @@ mod outage;
 mod pack;
 mod sweep;
 
+use super::error::Result;
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,
     identity,
 };
 
-pub use host::Installation;
-pub use host::{HostSettings, SERVER_PROXY, UNINSTALL, inspection};
+pub use host::{HostSettings, Installation, SERVER_PROXY, UNINSTALL, inspection};
 use machine::Machine;
 pub use machine::{way_in, way_to_host};
 pub(super) use nodes::Machines;

@@ -27,12 +27,10 @@ use super::offer::{Expectation, Offers};
 use super::pack::pack;
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
-    Strength, identity,
+    Result, Strength, identity,
 };
 use crate::lab::LabLocation;
 use crate::provider::blocking;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 /// A running server reports its status within a few hundred milliseconds, including the login. A slower one counts as
 /// off.
@@ -92,10 +90,8 @@ impl Machines {
         let (inner, node) = (Arc::clone(&self.0), node.clone());
         let work = move || {
             let machine = inner.machines.get(&node);
-            let machine = machine.ok_or_else(|| ProviderError::Missing {
-                node: node.clone(),
-                action: "reach",
-                why: "no server is recorded for it",
+            let machine = machine.ok_or_else(|| {
+                ProviderError::cannot("reach", &node, "no server is recorded for it")
             })?;
             work(&inner, machine, &node)
         };
@@ -131,12 +127,10 @@ impl Inner {
         match state {
             DomainState::Running if machine.kind.is_host() => return Ok(false),
             _ if machine.kind == NodeKind::Host => return Err(not_installed(name)),
-            _ if machine.is_adopted() => {
-                return Err(ProviderError::Missing {
-                    node: name.clone(),
-                    action: "start",
-                    why: "this adopted server is no longer in a cluster; remove the node from `adopted`",
-                });
+            _ if !machine.kind.is_installed_by_regent() => {
+                let why =
+                    "this adopted server is no longer in a cluster; remove the node from `adopted`";
+                return Err(ProviderError::cannot("start", name, why));
             }
             DomainState::Undefined => self.make(machine, node, media)?,
             DomainState::Off | DomainState::Paused | DomainState::Running => {}
@@ -230,11 +224,7 @@ impl Inner {
     fn heal(&self, machine: &Machine, node: &NodeName) -> Result<()> {
         let state = self.state(machine, node)?;
         if state == DomainState::Undefined {
-            return Err(ProviderError::State {
-                node: node.clone(),
-                state,
-                action: "start",
-            });
+            return Err(ProviderError::in_state("start", node, state));
         }
         if machine.kind.is_host() {
             return match self.end_outage(machine, node)? || state == DomainState::Running {
@@ -260,22 +250,16 @@ fn servers(place: &LabLocation) -> BTreeMap<NodeName, Machine> {
 }
 
 fn not_installed(node: &NodeName) -> ProviderError {
-    ProviderError::Missing {
-        node: node.clone(),
-        action: "start",
-        why: "its installation is not complete; run `regent up`",
-    }
+    let why = "its installation is not complete; run `regent up`";
+    ProviderError::cannot("start", node, why)
 }
 
 /// Refuses an action that only a container supports.
 fn refuse_host(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
-    match machine.kind {
-        NodeKind::Host | NodeKind::Adopted => Err(ProviderError::Missing {
-            node: node.clone(),
-            action,
-            why: "the node is the server itself, and regent does this only to its containers",
-        }),
-        NodeKind::Lab | NodeKind::ServerContainer => Ok(()),
+    let why = "the node is the server itself, and regent does this only to its containers";
+    match machine.kind.is_host() {
+        true => Err(ProviderError::cannot(action, node, why)),
+        false => Ok(()),
     }
 }
 
@@ -312,19 +296,16 @@ impl Provider for Machines {
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()> {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
-            if machine.is_adopted() {
-                return machine.send(
-                    "removing the node from the cluster",
-                    &["release", inner.certificates.as_str()],
-                    |_| Ok(()),
-                );
+            if !machine.kind.is_installed_by_regent() {
+                let function = ["release", inner.certificates.as_str()];
+                return machine.call_long("removing the node from the cluster", &function);
             }
-            if machine.kind == NodeKind::Host {
+            if machine.kind.is_host() {
                 machine.uninstall(node, &inner.kubeconfig, SetAside::Keep, &inner.events)?;
             } else {
                 // Even without a node, the server may have images or a set-aside disk.
                 let function = ["remove", if comes_back { "images" } else { "" }];
-                machine.send("removing the node", &function, |_| Ok(()))?;
+                machine.call_long("removing the node", &function)?;
             }
             if state != DomainState::Undefined {
                 inner.tell(node, "undefined", DomainState::Undefined);
@@ -365,10 +346,9 @@ impl Provider for Machines {
                 }
             });
             let all: Result<Vec<_>> = on_nodes(statuses).await.into_iter().collect();
-            let there = all?.into_iter();
-            Ok(there
-                .filter(|(_, state)| *state != DomainState::Undefined)
-                .collect())
+            let mut nodes = all?;
+            nodes.retain(|(_, state)| *state != DomainState::Undefined);
+            Ok(nodes)
         }
         .boxed()
     }

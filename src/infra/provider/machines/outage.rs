@@ -5,11 +5,9 @@ use std::time::Instant;
 use regent_model::name::NodeName;
 
 use super::nodes::Inner;
-use super::{DomainState, Fault, Machine, ProviderError, Strength};
+use super::{DomainState, Fault, Machine, ProviderError, Result, Strength};
 use crate::node::quoted;
 use crate::provider::limit;
-
-type Result<T> = std::result::Result<T, ProviderError>;
 
 const SCRIPT: &str = include_str!("outage.sh");
 

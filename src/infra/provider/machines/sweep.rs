@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use regent_model::event::Events;
 use regent_model::name::NodeName;
-use regent_model::plan::NodeKind;
 
 use super::host::SetAside;
 use super::machine::owner;
@@ -20,14 +19,14 @@ pub(in crate::provider) fn sweep(
     events: &Events,
 ) -> Result<(), ProviderError> {
     let remove = |node: &NodeName, machine: &Machine| -> Result<(), ProviderError> {
-        if machine.is_adopted() {
+        if !machine.kind.is_installed_by_regent() {
             return machine.call("removing regent's files", "forget").map(drop);
         }
-        if machine.kind == NodeKind::Host {
+        if machine.kind.is_host() {
             return machine.uninstall(node, &place.paths.kubeconfig(), SetAside::Remove, events);
         }
         match machine.status()?.owner == machine.owner {
-            true => machine.send("removing the node", &["sweep"], |_| Ok(())),
+            true => machine.call_long("removing the node", &["sweep"]),
             false => Ok(()),
         }
     };
@@ -43,10 +42,10 @@ pub(in crate::provider) fn sweep(
             let Ok(Err(error)) = removal.join() else {
                 continue;
             };
-            if place.kind(node) == NodeKind::Adopted {
-                events.warn(format!("regent's files may remain on {address}: {error}"));
-            } else {
+            if place.kind(node).is_installed_by_regent() {
                 left.insert(node.clone(), format!("{address} ({error})"));
+            } else {
+                events.warn(format!("regent's files may remain on {address}: {error}"));
             }
         }
         left
