@@ -12,17 +12,14 @@ mod platform;
 mod reached;
 mod ssh_session;
 
-pub use describe::describe_with;
-pub use describe::{DescribeError, describe};
+pub use describe::{DescribeError, describe, describe_with};
 pub use fix::fix;
 pub use host::{host_obstacles, minimum_containerd};
 pub use interface::Interface;
-pub use look::{LOG_IN, look_at_nodes_with};
-pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
+pub use look::{LOG_IN, LookError, Seen, is_taken, look, look_at_nodes, look_at_nodes_with};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
-pub use reached::host_name;
-pub use reached::{answers, lets_in};
+pub use reached::{answers, host_name, lets_in};
 pub use ssh_session::run;
 
 use std::collections::{BTreeMap, BTreeSet};

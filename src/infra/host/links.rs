@@ -29,16 +29,14 @@ impl Links {
     /// Finds these interfaces in the network namespace of `process`, or in this process's own.
     pub(crate) fn find(process: Option<ProcessId>, names: &[String]) -> io::Result<Self> {
         let open = || -> io::Result<OwnedFd> {
-            if let Some(process) = process {
-                network::enter(&network::of(process)?)?;
-            }
             let (family, kind) = (AddressFamily::NETLINK, SocketType::RAW);
             // Protocol 0 is NETLINK_ROUTE.
             Ok(socket_with(family, kind, SocketFlags::CLOEXEC, None)?)
         };
-        // A socket stays in the namespace in which it was created, so the calling thread need not move.
-        let socket = std::thread::scope(|scope| scope.spawn(open).join())
-            .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))?;
+        let socket = match process {
+            Some(process) => network::inside(&network::of(process)?, open)?,
+            None => open()?,
+        };
         let indexes = names.iter().map(|name| name_to_index(&socket, name));
         let indexes = indexes.collect::<Result<_, _>>()?;
         Ok(Self { socket, indexes })

@@ -44,6 +44,16 @@ pub fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     done
 }
 
+/// Runs `work` on a new thread in a network namespace. A socket stays in the namespace in which it was created.
+pub(crate) fn inside<T: Send>(
+    namespace: &File,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let work = || enter(namespace).and_then(|()| work());
+    std::thread::scope(|scope| scope.spawn(work).join())
+        .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
+}
+
 fn current() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }

@@ -20,7 +20,7 @@ pub use self::status::{AccessStatus, ContextStatus, PortStatus};
 use regent_model::event::Events;
 use regent_model::plan::Plan;
 
-use super::services::relay::Relay;
+use super::services::relay::{self, Relay};
 use super::services::{Service, Services};
 use super::{Lab, LabError, LabPaths};
 use crate::host::network;
@@ -126,7 +126,7 @@ fn api_relay(services: &Services, plan: &Plan, port: u16) -> Service {
         targets: vec![plan.endpoint().into()],
         connect_in: Some(services.network()),
     };
-    relay.service(&service_name(relay.listen))
+    Service::regent(&service_name(relay.listen), relay::KIND, &relay)
 }
 
 fn try_listen(address: SocketAddr) -> io::Result<()> {

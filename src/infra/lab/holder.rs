@@ -21,6 +21,7 @@ use regent_model::wait::Wait;
 
 use super::{LabError, LabPaths};
 use crate::host::cgroup;
+use crate::host::files::ignore_missing;
 use crate::host::process::{self, ProcessId};
 
 /// The lab's directory, as libvirt and everything else in the lab's mount namespace sees it.
@@ -219,12 +220,7 @@ fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
     let (configuration, drivers) = (directory.join("etc"), directory.join("drivers"));
     // libvirt expects a reboot to empty /run. The PIDs in its old state would name other processes of the new holder.
     for stale in [&drivers, &directory.join("run/libvirt")] {
-        match fs::remove_dir_all(stale) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(LabError::io("removing", stale)(error));
-            }
-            _ => {}
-        }
+        ignore_missing(fs::remove_dir_all(stale)).map_err(LabError::io("removing", stale))?;
     }
     for directory in [&configuration, &drivers] {
         fs::create_dir_all(directory).map_err(LabError::io("creating", directory))?;

@@ -16,7 +16,7 @@ use regent_model::file::{ReadError, read_json, write_json};
 use regent_model::name::{ClusterName, LabId};
 use serde::{Deserialize, Serialize};
 
-use super::lock::{Lock, LockError};
+use super::lock::Lock;
 use super::own::is_another;
 use super::record::Connection;
 use super::{LabError, LabPaths, holder};
@@ -302,13 +302,7 @@ impl Host {
     fn lock(&self) -> Result<Lock, LabError> {
         let labs = self.registry.join("labs");
         let path = self.registry.with_extension("lock");
-        let lock = Lock::take(&path, LOCK_TIMEOUT).map_err(|error| match error {
-            LockError::Held(holder) => LabError::Busy {
-                path: path.clone(),
-                holder,
-            },
-            LockError::Io(error) => LabError::io("locking", &path)(error),
-        })?;
+        let lock = Lock::take(&path, LOCK_TIMEOUT).map_err(|error| error.at(&path))?;
         // Create it after locking: the last lab removes the directory together with the lock.
         fs::create_dir_all(&labs).map_err(LabError::io("creating", &labs))?;
         Ok(lock)

@@ -22,8 +22,7 @@ use regent_model::node_time;
 
 use super::holder::{self, Holder};
 use super::host::Host;
-use super::lock::{Lock, LockError};
-use super::own::refuse_copy;
+use super::lock::Lock;
 use super::place::{LabLocation, log_in};
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths, Secrets, down, remote, snapshot};
@@ -82,11 +81,7 @@ impl Lab {
         let Some(record) = Record::read(paths)? else {
             return Ok(None);
         };
-        refuse_copy(
-            paths,
-            &Host::of(&paths.state()),
-            (&record.id, &record.connection),
-        )?;
+        record.refuse_copy(paths)?;
         // Lock first: the previous holder may have changed the record.
         let lock = lock_or_borrow(paths)?;
         Ok(Self::find(paths)?.map(|lab| Self {
@@ -195,9 +190,7 @@ impl Lab {
         builder.on_thread_start(move || node_time::enter(slowdown));
         if let Some(namespace) = self.network()? {
             // Try it on a scratch thread first, because `on_thread_start` cannot return an error.
-            std::thread::scope(|scope| scope.spawn(|| network::enter(&namespace)).join())
-                .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
-                .map_err(self.io("entering the network of"))?;
+            network::inside(&namespace, || Ok(())).map_err(self.io("entering the network of"))?;
             builder.on_thread_start(move || {
                 node_time::enter(slowdown);
                 #[expect(
@@ -343,10 +336,7 @@ pub(super) fn unlock(paths: &LabPaths, lock: Lock) -> Result<(), LabError> {
 }
 
 fn lock_at(path: Utf8PathBuf) -> Result<Lock, LabError> {
-    Lock::take(&path, LOCK_TIMEOUT).map_err(|error| match error {
-        LockError::Held(holder) => LabError::Busy { path, holder },
-        LockError::Io(error) => LabError::io("locking", &path)(error),
-    })
+    Lock::take(&path, LOCK_TIMEOUT).map_err(|error| error.at(&path))
 }
 
 /// Creates a directory and its parents with mode 0700.

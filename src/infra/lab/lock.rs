@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use regent_model::file::Locked;
 use regent_model::wait::Wait;
 
+use super::LabError;
 use crate::host::process::ProcessId;
 
 /// An exclusive lock, released on drop or when its process exits.
@@ -31,6 +32,15 @@ pub(super) enum LockError {
 }
 
 impl LockError {
+    /// Adds the lock file's path.
+    pub(super) fn at(self, path: &Utf8Path) -> LabError {
+        let path = path.to_owned();
+        match self {
+            Self::Held(holder) => LabError::Busy { path, holder },
+            Self::Io(error) => LabError::io("locking", &path)(error),
+        }
+    }
+
     /// Whether an ancestor of this process holds the lock.
     pub(super) fn is_held_by_an_ancestor(&self) -> bool {
         let Self::Held(holder) = self else {

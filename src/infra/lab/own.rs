@@ -38,6 +38,14 @@ pub(super) fn refuse_copy(
     }
 }
 
+impl Record {
+    /// [`refuse_copy`] for the lab of this record.
+    pub(super) fn refuse_copy(&self, paths: &LabPaths) -> Result<(), LabError> {
+        let host = Host::of(&paths.state());
+        refuse_copy(paths, &host, (&self.id, &self.connection))
+    }
+}
+
 /// Returns the directory in which the lab was last entered, if that is another one and still holds the lab.
 fn original(paths: &LabPaths, id: &LabId) -> Option<Utf8PathBuf> {
     let state: Utf8PathBuf = read_json(&paths.entered_in()).ok()??;

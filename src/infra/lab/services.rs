@@ -18,6 +18,7 @@ use regent_model::sha256::Sha256;
 use regent_model::wait::Wait;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::holder::{LEAVE_SESSION, PATH, missing};
@@ -72,10 +73,16 @@ pub enum Ready {
     Logs(String),
 }
 
-impl Ready {
-    /// The condition of regent's own services.
-    pub(crate) fn regent() -> Self {
-        Self::Logs(READY.to_owned())
+impl Service {
+    /// One of regent's own services, which gets its configuration from [`read_config`].
+    pub(super) fn regent(name: &str, kind: &'static str, config: &impl Serialize) -> Self {
+        Self {
+            name: name.to_owned(),
+            program: Program::Regent(kind),
+            environment: Vec::new(),
+            config: Some(serde_json::json!(config).to_string()),
+            ready: Ready::Logs(READY.to_owned()),
+        }
     }
 }
 

@@ -39,6 +39,7 @@ const CIPHERS: &[cipher::Name] = &[
 pub(super) type Link = Handle<Pinned>;
 
 /// Why a connection failed.
+#[derive(Debug)]
 pub(super) enum LinkError {
     Ssh(russh::Error),
     HostKey(String),
@@ -55,13 +56,6 @@ impl From<russh::Error> for LinkError {
 impl From<std::io::Error> for LinkError {
     fn from(error: std::io::Error) -> Self {
         Self::Ssh(error.into())
-    }
-}
-
-impl std::fmt::Debug for LinkError {
-    // russh requires `Debug`, but it is never printed.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("LinkError")
     }
 }
 

@@ -16,8 +16,7 @@ mod tunnel;
 #[cfg(test)]
 mod tests;
 
-pub use command::{CLEAN_ENV, KUBE_ENV, quoted};
-pub use command::{Command, Output};
+pub use command::{CLEAN_ENV, Command, KUBE_ENV, Output, quoted};
 pub use error::{CommandError, CommandFailure, NodeError};
 pub use keys::KeyPair;
 pub use push::{NodeFile, sending};

@@ -48,9 +48,9 @@ impl Node {
     /// start, after comparing their SHA-256 there. Files that already have that content, mode and owner are left
     /// alone. Paths are absolute and made of letters, digits and `-_./:=@%+,`.
     pub async fn push(&self, files: &[NodeFile]) -> Result<(), NodeError> {
-        if files.is_empty() {
+        let [first, others @ ..] = files else {
             return Ok(());
-        }
+        };
         let mut line = format!("sh -eu -c {} push", quote(RECEIVE));
         let mut content = Vec::new();
         for file in files {
@@ -66,10 +66,9 @@ impl Node {
             line.push_str(&format!(" {path} {mode:o} {size} {sum}"));
             content.extend_from_slice(&file.content);
         }
-        let title = match files {
-            [file] => format!("push {}", file.path),
-            [file, others @ ..] => format!("push {} and {} more", file.path, others.len()),
-            [] => return Ok(()),
+        let title = match others.len() {
+            0 => format!("push {}", first.path),
+            more => format!("push {} and {more} more", first.path),
         };
         let deadline = sending(content.len() as u64);
         Command::new(self.clone(), &title, line, content)

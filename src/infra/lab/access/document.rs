@@ -86,7 +86,7 @@ impl Document {
     }
 
     /// The text to write.
-    pub(super) fn text(&self) -> Result<String, String> {
+    pub(super) fn text(&self) -> serde_json::Result<String> {
         let edited = self.lines.concat();
         let is_right = |text: &str| parse(text).is_ok_and(|it| it.as_ref() == Some(&self.value));
         if is_right(&edited) {
@@ -95,9 +95,7 @@ impl Document {
         let as_yaml = yaml::to_string(&self.value).ok();
         match as_yaml.filter(|text| !edited.trim_start().starts_with('{') && is_right(text)) {
             Some(text) => Ok(text),
-            None => serde_json::to_string_pretty(&self.value)
-                .map(|text| text + "\n")
-                .map_err(|error| error.to_string()),
+            None => serde_json::to_string_pretty(&self.value).map(|text| text + "\n"),
         }
     }
 

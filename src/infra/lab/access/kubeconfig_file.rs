@@ -100,8 +100,7 @@ impl KubeconfigFile {
         if bytes.len() as u64 > MAX_BYTES {
             return Err(self.malformed(format!("it is larger than {} MiB", MAX_BYTES >> 20)));
         }
-        let text =
-            String::from_utf8(bytes).map_err(|_| self.malformed("it is not UTF-8".to_owned()))?;
+        let text = String::from_utf8(bytes).map_err(|_| self.malformed("it is not UTF-8"))?;
         Document::parse(text).map_err(|why| self.malformed(why))
     }
 
@@ -171,8 +170,8 @@ impl KubeconfigFile {
         |source| AccessError::Kubeconfig { path, source }
     }
 
-    fn malformed(&self, why: String) -> AccessError {
-        let path = self.path.clone();
+    fn malformed(&self, why: impl ToString) -> AccessError {
+        let (path, why) = (self.path.clone(), why.to_string());
         AccessError::Malformed { path, why }
     }
 }

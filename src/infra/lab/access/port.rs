@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::routes::{self, EntryNode};
 use crate::lab::LabPaths;
-use crate::lab::services::{Program, Ready, Service, Services, read_config, relay};
+use crate::lab::services::{Service, Services, read_config, relay};
 
 /// This service's name as an argument of `regent lab-service`.
 pub const KIND: &str = "port";
@@ -45,13 +45,7 @@ pub(super) fn service(services: &Services, paths: &LabPaths, mapping: &PortMappi
         nodes: routes::nodes_file(services),
         kubeconfig: paths.kubeconfig(),
     };
-    Service {
-        name: super::service_name(mapping.listen()),
-        program: Program::Regent(KIND),
-        environment: Vec::new(),
-        config: Some(serde_json::json!(config).to_string()),
-        ready: Ready::regent(),
-    }
+    Service::regent(&super::service_name(mapping.listen()), KIND, &config)
 }
 
 /// Runs the service that the file describes. Returns only if it cannot start.

@@ -91,31 +91,19 @@ impl fmt::Display for AccessStatus {
             true => "",
             false => "; its relay is down, run `regent up`",
         };
-        if let Some(ContextStatus {
-            name,
-            server,
-            files,
-            listening,
-        }) = &self.context
-        {
-            let files: Vec<_> = files.iter().map(|file| file.as_str()).collect();
+        if let Some(context) = &self.context {
+            let ContextStatus { name, server, .. } = context;
+            let files: Vec<_> = context.files.iter().map(|file| file.as_str()).collect();
             let files = match files.is_empty() {
                 true => "no kubeconfig".to_owned(),
                 false => files.join(" and "),
             };
-            writeln!(
-                f,
-                "context  {name} at {server}, in {files}{}",
-                state(*listening)
-            )?;
+            let state = state(context.listening);
+            writeln!(f, "context  {name} at {server}, in {files}{state}")?;
         }
-        for PortStatus {
-            address,
-            target,
-            listening,
-        } in &self.ports
-        {
-            writeln!(f, "port     {address} to {target}{}", state(*listening))?;
+        for port in &self.ports {
+            let (address, target) = (port.address, &port.target);
+            writeln!(f, "port     {address} to {target}{}", state(port.listening))?;
         }
         Ok(())
     }

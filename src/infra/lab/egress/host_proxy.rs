@@ -1,6 +1,6 @@
 //! The proxy variables of `regent up`. They can hold a password, so they are kept in a private file and not in the plan.
 
-use std::{fs, io};
+use std::fs;
 
 use camino::Utf8PathBuf;
 use hyper::Uri;
@@ -10,6 +10,7 @@ use regent_model::file;
 use regent_model::plan::Plan;
 use serde::{Deserialize, Serialize};
 
+use crate::host::files::ignore_missing;
 use crate::lab::instance::private_directory;
 use crate::lab::{LabError, LabPaths};
 
@@ -31,12 +32,7 @@ impl HostProxy {
         };
         let path = path(paths);
         if proxy.http.is_empty() && proxy.https.is_empty() {
-            return match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(LabError::io("removing", &path)(error))
-                }
-                _ => Ok(()),
-            };
+            return ignore_missing(fs::remove_file(&path)).map_err(LabError::io("removing", &path));
         }
         events.note(format!(
             "pods and nodes reach this host's proxy at http://{}",

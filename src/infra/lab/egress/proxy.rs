@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use super::HostProxy;
 use crate::lab::services::relay::{first_to_answer, run_in};
-use crate::lab::services::{Program, Ready, Service, Services, read_config};
+use crate::lab::services::{Service, Services, read_config};
 
 /// The proxy's name as an argument of `regent lab-service`.
 pub const KIND: &str = "proxy";
@@ -76,13 +76,7 @@ pub(super) fn service(name: &str, plan: &Plan, services: &Services, host: HostPr
         network: services.network(),
         host,
     };
-    Service {
-        name: name.to_owned(),
-        program: Program::Regent(KIND),
-        environment: Vec::new(),
-        config: Some(serde_json::json!(config).to_string()),
-        ready: Ready::regent(),
-    }
+    Service::regent(name, KIND, &config)
 }
 
 /// Runs the proxy that the file describes. Returns only if it cannot start.

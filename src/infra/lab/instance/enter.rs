@@ -14,7 +14,7 @@ use super::{Lab, lock_or_borrow, private_directory, unlock};
 use crate::lab::holder::{self, Holder};
 use crate::lab::host::Host;
 use crate::lab::lock::Lock;
-use crate::lab::own::{record_location, refuse_copy, refuse_foreign};
+use crate::lab::own::{record_location, refuse_foreign};
 use crate::lab::place::log_in;
 use crate::lab::record::{Connection, Record};
 use crate::lab::remote::{self, Route};
@@ -44,7 +44,7 @@ impl Lab {
         check_keys(paths, known.as_ref(), secrets.as_ref())?;
         let host = Host::of(&paths.state());
         if let Some(record) = &known {
-            refuse_copy(paths, &host, (&record.id, &record.connection))?;
+            record.refuse_copy(paths)?;
         }
         let mut record = match known.clone() {
             Some(record) => record,
@@ -120,18 +120,11 @@ pub(super) fn machines(
     recorded: Option<&Plan>,
     plan: &Plan,
 ) -> (BTreeMap<NodeName, MachineAddress>, BTreeSet<NodeName>) {
-    let nodes = || {
-        recorded
-            .into_iter()
-            .chain([plan])
-            .flat_map(|plan| &plan.nodes)
-    };
-    let found = nodes().filter_map(|node| Some((node.name.clone(), node.machine.clone()?)));
-    let adopted = nodes().filter(|node| node.kind() == NodeKind::Adopted);
-    (
-        found.collect(),
-        adopted.map(|node| node.name.clone()).collect(),
-    )
+    let plans = || recorded.into_iter().chain([plan]);
+    let nodes = plans().flat_map(|plan| &plan.nodes);
+    let found = nodes.filter_map(|node| Some((node.name.clone(), node.machine.clone()?)));
+    let adopted = plans().flat_map(Plan::adopted).map(|it| it.name.clone());
+    (found.collect(), adopted.collect())
 }
 
 /// Returns the host nodes among the servers of `connection`. A node that `plan` does not list keeps its recorded kind.

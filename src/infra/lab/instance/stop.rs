@@ -12,8 +12,8 @@ use regent_model::file::write_whole;
 use regent_model::plan::Plan;
 
 use super::{Lab, lock_or_borrow};
+use crate::host::files::ignore_missing;
 use crate::lab::host::Host;
-use crate::lab::own::refuse_copy;
 use crate::lab::{LabError, LabPaths, Record, down, holder, snapshot};
 
 impl Lab {
@@ -29,7 +29,7 @@ impl Lab {
         let Some(mut record) = Record::read(paths)? else {
             return Ok(false);
         };
-        refuse_copy(paths, &host, (&record.id, &record.connection))?;
+        record.refuse_copy(paths)?;
         // Before the mark, so that a lab on an unreachable host does not count as stopped.
         let found = Self::find(paths)?;
         let mark = paths.stopped();
@@ -75,12 +75,7 @@ impl Lab {
 /// Records that the lab is no longer stopped.
 pub(super) fn unmark(paths: &LabPaths) -> Result<(), LabError> {
     let mark = paths.stopped();
-    match fs::remove_file(&mark) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(LabError::io("removing", &mark)(error))
-        }
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_file(&mark)).map_err(LabError::io("removing", &mark))
 }
 
 /// Whether a lab's nodes run, as far as this host can tell without contacting anything.

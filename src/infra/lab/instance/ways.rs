@@ -5,7 +5,7 @@ use regent_model::config::MachineAddress;
 use regent_model::plan::Plan;
 
 use super::recorded::lock_record;
-use super::{Host, Lab, lock_or_borrow, refuse_copy};
+use super::{Lab, lock_or_borrow};
 use crate::lab::{LabError, LabPaths, Record};
 
 impl Record {
@@ -57,11 +57,7 @@ impl Lab {
     pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
         let _held = (lock_or_borrow(paths)?, lock_record(paths)?);
         if let Some(mut record) = Record::read(paths)? {
-            refuse_copy(
-                paths,
-                &Host::of(&paths.state()),
-                (&record.id, &record.connection),
-            )?;
+            record.refuse_copy(paths)?;
             record.take_ways(plan);
             record.write(paths)?;
         }

@@ -3,19 +3,17 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener};
-use std::thread::JoinHandle;
 
 use camino::Utf8PathBuf;
 use regent_load::forwards::Forwards;
-use tokio_util::sync::CancellationToken;
 
-use super::relay::accept;
+use super::relay::RelayThread;
 
 /// A running relay. Dropping it closes its ports.
 pub(super) struct LoopbackRelay {
-    forwards: Option<Forwards>,
-    stop: CancellationToken,
-    thread: Option<JoinHandle<()>>,
+    // Dropped first: the ports must not be in the table once another process can have them.
+    _forwards: Forwards,
+    _thread: RelayThread,
 }
 
 impl LoopbackRelay {
@@ -24,36 +22,13 @@ impl LoopbackRelay {
         let (mut pairs, mut listeners) = (Vec::new(), Vec::new());
         for (remote, socket) in sockets {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-            listener.set_nonblocking(true)?;
             pairs.push((SocketAddr::from(*remote), listener.local_addr()?));
             listeners.push((listener, socket.clone()));
         }
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build()?;
-        let entered = runtime.enter();
-        for (listener, socket) in listeners {
-            runtime.spawn(accept(tokio::net::TcpListener::from_std(listener)?, socket));
-        }
-        drop(entered);
-        let stop = CancellationToken::new();
-        let stopped = stop.clone().cancelled_owned();
-        let thread = std::thread::Builder::new().name("regent-relay".to_owned());
         Ok(Self {
-            thread: Some(thread.spawn(move || runtime.block_on(stopped))?),
-            forwards: Some(Forwards::add(pairs)),
-            stop,
+            _thread: RelayThread::start(listeners)?,
+            _forwards: Forwards::add(pairs),
         })
-    }
-}
-
-impl Drop for LoopbackRelay {
-    fn drop(&mut self) {
-        // The ports must not be in the table once another process can have them.
-        drop(self.forwards.take());
-        self.stop.cancel();
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -28,9 +27,9 @@ const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running relay. Dropping it stops it, and frees the namespace unless a thread is still in it.
 pub(super) struct Relay {
+    // Fields are dropped in this order.
+    _thread: RelayThread,
     namespace: File,
-    stop: CancellationToken,
-    thread: Option<JoinHandle<()>>,
 }
 
 impl Relay {
@@ -39,50 +38,13 @@ impl Relay {
         let addresses = forwards.iter().map(|(address, _)| *address.ip());
         let namespace = namespace(&addresses.collect())
             .map_err(RemoteError::relay("creating a network namespace"))?;
-        let stop = CancellationToken::new();
-        let (stopped, inside) = (stop.clone(), namespace.try_clone());
-        let (ready, begun) = mpsc::channel();
-        let thread = std::thread::Builder::new()
-            .name("regent-relay".to_owned())
-            .spawn(move || {
-                let relay = inside
-                    .and_then(|inside| network::enter(&inside))
-                    .and_then(|()| {
-                        tokio::runtime::Builder::new_current_thread()
-                            .enable_io()
-                            .build()
-                    });
-                let relay = relay.and_then(|runtime| {
-                    let listeners = runtime.block_on(listen(forwards))?;
-                    Ok((runtime, listeners))
-                });
-                match relay {
-                    Ok((runtime, listeners)) => {
-                        let _ = ready.send(Ok(()));
-                        runtime.block_on(async {
-                            for (listener, socket) in listeners {
-                                tokio::spawn(accept(listener, socket));
-                            }
-                            stopped.cancelled().await;
-                        });
-                    }
-                    Err(error) => drop(ready.send(Err(error))),
-                }
-            })
-            .map_err(RemoteError::relay(
-                "starting a thread for the nodes' network",
-            ))?;
-        let relay = Self {
-            namespace,
-            stop,
-            thread: Some(thread),
-        };
-        let begun = begun
-            .recv()
-            .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")));
-        begun
-            .map(|()| relay)
-            .map_err(RemoteError::relay("listening in the nodes' network"))
+        let listen = |(address, socket)| Ok((std::net::TcpListener::bind(address)?, socket));
+        let listeners = network::inside(&namespace, || forwards.into_iter().map(listen).collect())
+            .map_err(RemoteError::relay("listening in the nodes' network"))?;
+        let _thread = RelayThread::start(listeners).map_err(RemoteError::relay(
+            "starting a thread for the nodes' network",
+        ))?;
+        Ok(Self { _thread, namespace })
     }
 
     /// The network namespace from which the nodes are reachable.
@@ -91,7 +53,34 @@ impl Relay {
     }
 }
 
-impl Drop for Relay {
+/// The thread that relays the connections of some listeners, each to its Unix socket. Dropping it closes them.
+pub(super) struct RelayThread {
+    stop: CancellationToken,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl RelayThread {
+    pub(super) fn start(listeners: Vec<(std::net::TcpListener, Utf8PathBuf)>) -> io::Result<Self> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build()?;
+        for (listener, socket) in listeners {
+            let _entered = runtime.enter();
+            listener.set_nonblocking(true)?;
+            runtime.spawn(accept(TcpListener::from_std(listener)?, socket));
+        }
+        let stop = CancellationToken::new();
+        let stopped = stop.clone().cancelled_owned();
+        let thread = std::thread::Builder::new().name("regent-relay".to_owned());
+        let thread = Some(thread.spawn(move || {
+            // The caller may be in another relay's namespace, which this thread must not keep alive.
+            let _ = network::leave();
+            runtime.block_on(stopped);
+        })?);
+        Ok(Self { stop, thread })
+    }
+}
+
+impl Drop for RelayThread {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
@@ -129,18 +118,8 @@ fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
     namespace
 }
 
-async fn listen(
-    forwards: Vec<(SocketAddrV4, Utf8PathBuf)>,
-) -> io::Result<Vec<(TcpListener, Utf8PathBuf)>> {
-    let mut listeners = Vec::new();
-    for (address, socket) in forwards {
-        listeners.push((TcpListener::bind(address).await?, socket));
-    }
-    Ok(listeners)
-}
-
 /// Relays every incoming connection. A failure affects only that connection.
-pub(super) async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
+async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
     loop {
         match listener.accept().await {
             Ok((near, _)) => {

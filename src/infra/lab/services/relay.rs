@@ -14,7 +14,7 @@ use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::{Program, READY, Ready, Service, log, read_config};
+use super::{READY, log, read_config};
 use crate::host::network;
 
 /// The relay's name as an argument of `regent lab-service`.
@@ -40,19 +40,6 @@ pub(crate) struct Relay {
     /// Each connection goes to the first of these that answers.
     pub(crate) targets: Vec<SocketAddr>,
     pub(crate) connect_in: Option<Utf8PathBuf>,
-}
-
-impl Relay {
-    /// The lab service that runs this relay.
-    pub(crate) fn service(&self, name: &str) -> Service {
-        Service {
-            name: name.to_owned(),
-            program: Program::Regent(KIND),
-            environment: Vec::new(),
-            config: Some(serde_json::json!(self).to_string()),
-            ready: Ready::regent(),
-        }
-    }
 }
 
 /// Runs the relay that the file describes. Returns only if it cannot start.
