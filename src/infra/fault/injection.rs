@@ -141,7 +141,7 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
     if fault.lasts() && !recorded {
         let revert = fault.reverted_by(name);
         let active = ActiveFault::now(name.clone(), fault.name(), revert);
-        site.lab.fault_injected(active)?;
+        site.lab.record_fault(active)?;
     }
     let injected = match fault {
         Fault::Outside(fault) => {
@@ -160,7 +160,7 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
         && !recorded
     {
         // The provider refused before it changed anything.
-        site.lab.fault_reverted(name, Some(fault.name()))?;
+        site.lab.forget_fault(name, Some(fault.name()))?;
     }
     if injected.is_ok() && fault == Fault::Outside(provider::Fault::Reset) {
         // The reboot ends the in-node faults. A link that is down and a slow disk stay as they were.
@@ -186,7 +186,7 @@ pub async fn revert(site: &Site, name: &NodeName) -> Result<(), FaultError> {
         site.provider.heal(name).await?;
     }
     Impairment::lift(node, reach).await?;
-    site.lab.fault_reverted(name, None)?;
+    site.lab.forget_fault(name, None)?;
     Ok(())
 }
 
@@ -209,7 +209,7 @@ fn record_ended(
 ) -> Result<bool, LabError> {
     let mut any = false;
     for fault in Fault::ALL.into_iter().filter(|fault| these(*fault)) {
-        any |= site.lab.fault_reverted(name, Some(fault.name()))?;
+        any |= site.lab.forget_fault(name, Some(fault.name()))?;
     }
     Ok(any)
 }

@@ -33,7 +33,7 @@ pub fn once_adopted(plan: &Plan) -> Record {
 /// Records that this process starts to apply a plan.
 pub fn begun(paths: &LabPaths, plan: &Plan) {
     let mut record = Record::read(paths).unwrap().unwrap();
-    record.begins(plan);
+    record.begin_operation(plan);
     record.write(paths).unwrap();
 }
 

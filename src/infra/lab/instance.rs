@@ -2,6 +2,7 @@
 
 mod enter;
 mod recorded;
+mod released;
 pub(super) mod stop;
 mod ways;
 

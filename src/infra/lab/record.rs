@@ -310,7 +310,7 @@ impl Record {
 
     /// Records that this process starts to apply a plan. After an unfinished operation, the rollback target stays the
     /// same.
-    pub(super) fn begins(&mut self, target: &Plan) {
+    pub(super) fn begin_operation(&mut self, target: &Plan) {
         let before = self.before().or(self.plan.as_ref()).cloned();
         self.operation = operation(target, before);
     }

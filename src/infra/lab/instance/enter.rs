@@ -88,7 +88,7 @@ impl Lab {
         if let Some(now) = Record::read(paths)? {
             record.faults = now.faults;
         }
-        record.begins(plan);
+        record.begin_operation(plan);
         record.write(paths)?;
         record_location(paths)?;
         super::stop::unmark(paths)?;

@@ -1,4 +1,4 @@
-//! Reads and updates a lab's record.
+//! Reads and updates a lab's record. An update fails if it cannot be written, or this process does not hold the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -29,10 +29,12 @@ impl Lab {
     }
 
     /// Records the node image, before the first node is created.
-    ///
-    /// # Errors
-    /// When it cannot be written, or this process does not hold the lab.
-    pub fn boots(&self, image: &NodeImage, lock_file: Option<&LockFile>) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_initial_image(
+        &self,
+        image: &NodeImage,
+        lock_file: Option<&LockFile>,
+    ) -> Result<(), LabError> {
         self.change(|record| {
             record.image = Some(image.clone());
             record.regent = env!("CARGO_PKG_VERSION").to_owned();
@@ -48,10 +50,8 @@ impl Lab {
 
     /// Records the cluster's new Kubernetes version and its image. Existing nodes keep their image until they are
     /// recreated.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn upgraded(
+    #[doc(hidden)]
+    pub fn record_upgrade(
         &self,
         version: KubernetesVersion,
         image: &NodeImage,
@@ -68,18 +68,14 @@ impl Lab {
     }
 
     /// Records that the cluster has reached an intermediate plan.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn came_to(&self, plan: &Plan) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_applied_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| record.plan = Some(plan.clone()))
     }
 
     /// Records this plan, which the cluster has reached first, as the rollback target of the running operation.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn begins_from(&self, plan: &Plan) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_initial_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             if let Some(operation) = &mut record.operation {
                 operation.before = Some(plan.clone());
@@ -88,10 +84,8 @@ impl Lab {
     }
 
     /// Records that the cluster matches this plan, and that the operation has finished.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn brought_to(&self, plan: &Plan) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_final_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             record.plan = Some(plan.clone());
             record.operation = None;
@@ -109,10 +103,8 @@ impl Lab {
     /// Adds the addresses of `wanted` to the forwarded ones, before a child command may apply that plan: the waiting
     /// parent keeps the network that it opened the lab with. Returns whether the lab must be opened
     /// [again](Self::again).
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn will_reach(&self, wanted: &Plan) -> Result<bool, LabError> {
+    #[doc(hidden)]
+    pub fn record_reachable(&self, wanted: &Plan) -> Result<bool, LabError> {
         let known = self.record().connection.reachable;
         let mut all: BTreeSet<_> = known.iter().copied().collect();
         all.extend(remote::reachable([wanted]));
@@ -126,14 +118,8 @@ impl Lab {
 
     /// Forgets the permanently lost servers of these nodes, so that regent no longer contacts them. Nodes in `wanted`
     /// are recreated elsewhere; the others still have to leave the cluster.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn machines_are_gone(
-        &self,
-        gone: &BTreeSet<NodeName>,
-        wanted: &Plan,
-    ) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn forget_servers(&self, gone: &BTreeSet<NodeName>, wanted: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             for plan in record.plans_mut() {
                 let is_recreated =
@@ -152,10 +138,8 @@ impl Lab {
     }
 
     /// Records a fault that is about to be injected, so that it is known even if this process is killed in the middle.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn fault_injected(&self, fault: ActiveFault) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_fault(&self, fault: ActiveFault) -> Result<(), LabError> {
         self.change(|record| {
             let same = |known: &ActiveFault| known.node == fault.node && known.fault == fault.fault;
             record.faults.retain(|known| !same(known));
@@ -164,10 +148,8 @@ impl Lab {
     }
 
     /// Records that one fault of a node was reverted, or all of them for `None`. Returns whether any was recorded.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn fault_reverted(&self, node: &NodeName, fault: Option<&str>) -> Result<bool, LabError> {
+    #[doc(hidden)]
+    pub fn forget_fault(&self, node: &NodeName, fault: Option<&str>) -> Result<bool, LabError> {
         let reverted = |known: &ActiveFault| {
             known.node == *node && fault.is_none_or(|fault| known.fault == fault)
         };
@@ -180,10 +162,8 @@ impl Lab {
 
     /// Records the labels and taints for the next Node of this name, such as those of a Node about to be deleted. An
     /// existing entry wins.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn will_bear(&self, node: &NodeName, borne: LabelsAndTaints) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn record_settings(&self, node: &NodeName, borne: LabelsAndTaints) -> Result<(), LabError> {
         self.change(|record| {
             record.to_bear.entry(node.clone()).or_insert(borne);
         })
@@ -209,10 +189,8 @@ impl Lab {
     }
 
     /// Forgets the recorded labels and taints: the new Node has them, or no Node will come.
-    ///
-    /// # Errors
-    /// As for [`boots`](Self::boots).
-    pub fn given_back(&self, node: &NodeName) -> Result<(), LabError> {
+    #[doc(hidden)]
+    pub fn forget_settings(&self, node: &NodeName) -> Result<(), LabError> {
         self.change(|record| drop(record.to_bear.remove(node)))
     }
 

@@ -51,15 +51,15 @@ fn a_lab_that_is_lent_has_one_record() {
     let lab = Lab::hold(&paths).unwrap().unwrap();
     let command = lab.again().unwrap().unwrap();
     let m1: NodeName = "m1".parse().unwrap();
-    lab.fault_injected(ActiveFault::now(
+    lab.record_fault(ActiveFault::now(
         m1.clone(),
         "pause",
         "regent node resume m1",
     ))
     .unwrap();
-    command.brought_to(&plan).unwrap();
+    command.record_final_plan(&plan).unwrap();
     assert_eq!(command.record().faults.len(), 1);
-    assert!(lab.fault_reverted(&m1, None).unwrap());
+    assert!(lab.forget_fault(&m1, None).unwrap());
     let record = Record::read(&paths).unwrap().unwrap();
     assert_eq!(
         (record.plan.as_ref(), record.faults.len()),
@@ -155,7 +155,7 @@ fn new_nodes_are_forwarded_before_a_child_command_starts() {
     let wanted = planned(|_| {});
     kept(&paths, &plan);
     let lab = Lab::hold(&paths).unwrap().unwrap();
-    let is_new = |plan| lab.will_reach(plan).unwrap();
+    let is_new = |plan| lab.record_reachable(plan).unwrap();
     assert!(!is_new(&wanted), "this machine reaches them by itself");
     let now = remote::reachable([&plan]);
     lab.change(|record| record.connection.reachable = now)
@@ -178,11 +178,11 @@ fn lost_servers_are_forgotten() {
     }
     kept(&paths, &plan);
     let lab = Lab::hold(&paths).unwrap().unwrap();
-    lab.brought_to(&plan).unwrap();
+    lab.record_final_plan(&plan).unwrap();
     let gone = ["m2", "w2"].map(|name| name.parse().unwrap()).into();
     let mut wanted = plan.clone();
     wanted.nodes.retain(|node| node.name.as_str() != "w2");
-    lab.machines_are_gone(&gone, &wanted).unwrap();
+    lab.forget_servers(&gone, &wanted).unwrap();
     let record = lab.record();
     let machine = |name: &str| {
         let node = record.plan.as_ref()?.node(&name.parse().unwrap())?;
@@ -205,10 +205,10 @@ fn a_fault_is_forgotten_with_its_node() {
     let lab = Lab::hold(&paths).unwrap().unwrap();
     for node in ["m1", "w2"] {
         let fault = ActiveFault::now(node.parse().unwrap(), "pause", "regent node resume");
-        lab.fault_injected(fault).unwrap();
+        lab.record_fault(fault).unwrap();
     }
     plan.nodes.retain(|node| node.name.as_str() != "w2");
-    lab.brought_to(&plan).unwrap();
+    lab.record_final_plan(&plan).unwrap();
     let left = lab.record().faults;
     assert_eq!((left.len(), left[0].node.as_str()), (1, "m1"));
 }
@@ -227,13 +227,14 @@ fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
         parts: Vec::new(),
     };
     let lock_file = LockFile::current().unwrap();
-    lab.boots(&image("/store/old"), Some(&lock_file)).unwrap();
+    lab.record_initial_image(&image("/store/old"), Some(&lock_file))
+        .unwrap();
     lab.change(|record| record.regent = "0.0.1".to_owned())
         .unwrap();
-    lab.brought_to(&plan).unwrap();
+    lab.record_final_plan(&plan).unwrap();
     assert_eq!(lab.record().regent, "0.0.1", "whose image it is");
     let version = "1.36".parse().unwrap();
-    lab.upgraded(version, &image("/store/new"), &lock_file)
+    lab.record_upgrade(version, &image("/store/new"), &lock_file)
         .unwrap();
     let record = Record::read(&paths).unwrap().unwrap();
     assert_eq!(record.regent, env!("CARGO_PKG_VERSION"));
@@ -252,7 +253,7 @@ fn case_second_up() {
     let fault = || ActiveFault::now(m1.clone(), "pause", "regent node resume m1");
 
     let looking = Lab::find(&paths).unwrap().unwrap();
-    let error = looking.fault_injected(fault()).unwrap_err();
+    let error = looking.record_fault(fault()).unwrap_err();
     assert!(matches!(error, LabError::NotHeld { .. }));
 
     let holding = Lab::hold(&paths).unwrap().unwrap();
@@ -262,12 +263,12 @@ fn case_second_up() {
     assert!(error.contains(") since "), "{error}");
     Lab::find(&paths).unwrap().unwrap();
 
-    holding.fault_injected(fault()).unwrap();
-    holding.fault_injected(fault()).unwrap();
+    holding.record_fault(fault()).unwrap();
+    holding.record_fault(fault()).unwrap();
     assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 1);
-    holding.fault_reverted(&m1, Some("kill")).unwrap();
+    holding.forget_fault(&m1, Some("kill")).unwrap();
     assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 1);
-    holding.fault_reverted(&m1, None).unwrap();
+    holding.forget_fault(&m1, None).unwrap();
     assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 0);
     drop(holding);
     Lab::hold(&paths).unwrap().unwrap();

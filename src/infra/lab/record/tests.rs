@@ -121,12 +121,12 @@ fn the_running_plan_is_the_applied_one_or_else_the_target() {
     let mut wanted = record.plan.clone().unwrap();
     wanted.nodes.pop();
     record.operation = None;
-    record.begins(&wanted);
+    record.begin_operation(&wanted);
     assert_eq!(record.running(), record.plan.as_ref());
     // Resuming an operation keeps its rollback target.
     let first = record.plan.clone();
     record.plan = Some(wanted.clone());
-    record.begins(&wanted);
+    record.begin_operation(&wanted);
     assert_eq!(record.before(), first.as_ref());
     record.plan = None;
     assert_eq!(record.running(), Some(&wanted));

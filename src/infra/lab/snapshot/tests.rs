@@ -118,7 +118,7 @@ fn a_snapshot_keeps_the_rollback_plan() {
     let (before, target) = (planned(|_| {}), planned(|spec| spec.workers.count = 3));
     crate::lab::fixture::kept(&lab, &before);
     let hold = || Lab::hold(&lab).unwrap().unwrap();
-    hold().brought_to(&before).unwrap();
+    hold().record_final_plan(&before).unwrap();
     begun(&lab, &target);
     let left = partial(&lab).join("nodes/m1");
     fs::create_dir_all(&left).unwrap();
