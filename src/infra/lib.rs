@@ -11,3 +11,5 @@ pub mod os;
 pub mod provider;
 pub mod server_checks;
 pub mod site;
+#[cfg(test)]
+mod testing;

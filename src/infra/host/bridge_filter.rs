@@ -51,13 +51,13 @@ fn load_with(mut shell: Command, sysctl: &Utf8Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     /// NO-BRIDGE-FILTER. A script stands in for the rule and the kernel.
     #[test]
     fn without_modprobe_a_rule_loads_the_module() {
         for (kernel, loads) in [("/bin/mkdir -p net/bridge", true), (":", false)] {
-            let scratch = tempfile::tempdir().unwrap();
-            let sysctl = Utf8Path::from_path(scratch.path()).unwrap();
+            let sysctl: &Utf8Path = &TempDir::new();
             regent_testing::write_scripts(&[(
                 sysctl.join("unshare"),
                 format!("#!/bin/sh\n{kernel}\n"),

@@ -49,6 +49,7 @@ pub(crate) fn await_cgroup(domain: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     #[test]
     fn a_weight_is_a_multiple_of_each_versions_default() {
@@ -56,8 +57,7 @@ mod tests {
             ("cpu.shares", "1024\n", "10240"),
             ("cpu.weight", "100\n", "1000"),
         ] {
-            let scratch = tempfile::tempdir().unwrap();
-            let group = Utf8Path::from_path(scratch.path()).unwrap();
+            let group = &TempDir::new();
             assert_eq!(change(group, 10), None);
             fs::write(group.join(name), default).unwrap();
             assert_eq!(change(group, 1), None);

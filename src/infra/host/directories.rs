@@ -54,11 +54,11 @@ fn absolute(value: Option<OsString>) -> Option<Utf8PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     #[test]
     fn symbolic_links_resolve_to_one_path() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &TempDir::new();
         let root = root.canonicalize_utf8().unwrap();
         std::fs::create_dir(root.join("state")).unwrap();
         std::os::unix::fs::symlink("state", root.join("link")).unwrap();

@@ -87,11 +87,11 @@ fn set_nice(nice: i32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     /// The weights while two measurements run, after the first has ended, and after the second.
     fn weights_from(initial: &str) -> [String; 3] {
-        let scratch = tempfile::tempdir().unwrap();
-        let group = Utf8Path::from_path(scratch.path()).unwrap();
+        let group: &Utf8Path = &TempDir::new();
         fs::write(group.join("cpu.weight"), initial).unwrap();
         let mut measurements = Vec::from([(); 2].map(|()| RaisedGroup::new(group.into())));
         [2, 1, 0].map(|running| {

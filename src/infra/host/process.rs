@@ -180,7 +180,8 @@ fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::process::{Command, Stdio};
+    use crate::testing::{Process, eventually};
+    use std::process::Command;
 
     #[test]
     fn a_name_in_parentheses_may_hold_anything() {
@@ -192,26 +193,15 @@ mod tests {
 
     #[test]
     fn a_process_is_found_by_its_environment_killed_and_missed() {
-        let mut child = Command::new("sleep")
-            .arg("60")
-            .env("REGENT_TEST", "a b")
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap();
-        let process = ProcessId::of(child.id()).unwrap();
-        assert!(
-            ProcessId::of(std::process::id())
-                .unwrap()
-                .children()
-                .contains(&process)
-        );
+        let child = Process::spawn(Command::new("sleep").arg("60").env("REGENT_TEST", "a b"));
+        let process = child.id();
+        let own = ProcessId::of(std::process::id()).unwrap();
+        assert!(own.children().contains(&process));
         assert!(!process.wait_gone(Duration::from_millis(1)).unwrap());
         // `spawn` may return while exec is under way, when a process shows no environment yet.
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        while process.environment("REGENT_TEST").is_none() && std::time::Instant::now() < deadline {
-            std::thread::yield_now();
-        }
-        assert_eq!(process.environment("REGENT_TEST").as_deref(), Some("a b"));
+        let variable = || process.environment("REGENT_TEST");
+        eventually("it has an environment", || variable().is_some());
+        assert_eq!(variable().as_deref(), Some("a b"));
         assert_eq!(process.arguments(), ["sleep", "60"]);
 
         let other = ProcessId {
@@ -224,7 +214,7 @@ mod tests {
         process.kill().unwrap();
         assert!(process.wait_gone(Duration::from_secs(5)).unwrap());
         assert!(!process.is_alive());
-        child.wait().unwrap();
+        drop(child);
         process.kill().unwrap();
     }
 }

@@ -266,6 +266,7 @@ fn release() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
     use std::process::ExitStatus;
 
     #[test]
@@ -300,8 +301,8 @@ mod tests {
 
     #[test]
     fn a_trial_is_remembered_until_something_changes() {
-        let directory = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(directory.path()).unwrap().join("state");
+        let directory = TempDir::new();
+        let state = directory.join("state");
         let install = |version: &str| QemuInstall {
             qemu: "qemu".into(),
             version: version.to_owned(),

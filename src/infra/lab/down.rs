@@ -193,13 +193,12 @@ mod tests {
     use crate::lab::host::tests::{host, identity, lab};
     use crate::lab::instance::lock;
     use crate::lab::own::record_location;
-    use camino::Utf8Path;
+    use crate::testing::TempDir;
 
     /// The lab's nodes keep running elsewhere, and the registration says where.
     #[test]
     fn a_lab_whose_directory_is_gone_is_known_by_its_registration() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch = &TempDir::new();
         let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
         let (id, connection) = identity();
         let shared = Connect::Uri("lxc:///system".to_owned());
@@ -217,8 +216,7 @@ mod tests {
     /// After `cp -a` of the lab or state directory, the nodes still belong to the original.
     #[test]
     fn a_copy_cannot_remove_the_original_s_nodes() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch = &TempDir::new();
         let booted = host(&scratch.join("booted"));
         let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
         let record = Record::new(&paths, identity().1).unwrap();
@@ -256,8 +254,7 @@ mod tests {
     /// `REGENT_STATE` names a directory in which a user keeps an unrelated `labs/demo`.
     #[test]
     fn a_user_s_directory_is_not_removed() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch = &TempDir::new();
         let paths = lab(scratch, "a", "somebody-s");
         let notes = paths.root().join("notes");
         std::fs::create_dir(&notes).unwrap();
@@ -275,8 +272,7 @@ mod tests {
     /// The lab was moved to a larger disk and replaced by a symbolic link. Both must be removed.
     #[test]
     fn down_follows_a_symbolic_link() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch = &TempDir::new();
         let (host, paths) = (host(scratch), lab(scratch, "a", "linked"));
         let disk = scratch.join("disk");
         std::fs::rename(paths.root(), &disk).unwrap();
@@ -294,8 +290,7 @@ mod tests {
             (true, true, false),
             (true, false, true),
         ] {
-            let scratch = tempfile::tempdir().unwrap();
-            let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+            let scratch = &TempDir::new();
             let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
             let node: NodeName = "server1".parse().unwrap();
             let connection = Connection {

@@ -261,7 +261,7 @@ pub(crate) fn libvirt_driver(name: &str) -> Result<Option<Utf8PathBuf>, LabError
 }
 
 /// Reads one line within `timeout`. Returns a partial line if the other side closes first.
-pub(super) fn first_line(
+pub(crate) fn first_line(
     mut output: impl io::Read + std::os::fd::AsFd,
     timeout: Duration,
 ) -> io::Result<String> {
@@ -301,6 +301,7 @@ mod tests {
     use regent_testing::skipped;
 
     use super::*;
+    use crate::testing::{Process, TempDir, eventually};
     use std::os::unix::process::CommandExt as _;
 
     #[test]
@@ -323,29 +324,22 @@ mod tests {
         if skipped::without_root() {
             return;
         }
-        let scratch = tempfile::tempdir().unwrap();
-        let path = |name: &str| Utf8Path::from_path(scratch.path()).unwrap().join(name);
-        let (old, new, link, copy) = (path("old"), path("new"), path("link"), path("copy"));
+        let scratch = TempDir::new();
+        let [old, new, link, copy] = ["old", "new", "link", "copy"].map(|name| scratch.join(name));
         fs::create_dir(&old).unwrap();
         fs::create_dir(&copy).unwrap();
         // The shell must not `exec`, during which its environment is unreadable.
         let script = "mount -t tmpfs lab /run && mkdir /run/lab && mount --bind $0 /run/lab && echo && read -r end";
-        let mut child = Command::new("unshare")
-            .args(["--mount", "sh", "-c", script, old.as_str()])
-            .env(MARK, &old)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        first_line(child.stdout.take().unwrap(), START).unwrap();
+        let arguments = ["--mount", "sh", "-c", script, old.as_str()];
+        let mut child = Process::spawn(Command::new("unshare").args(arguments).env(MARK, &old));
+        child.first_line();
         fs::rename(&old, &new).unwrap();
         std::os::unix::fs::symlink(&new, &link).unwrap();
-        let process = ProcessId::of(child.id()).unwrap();
+        let process = child.id();
         let held = [&new, &link, &copy, &old].map(|root| holds(process, root));
         let found = [&new, &link, &copy, &old].map(|root| marked(root).contains(&process));
         let taken = [Some(process), None].map(|recorded| living(recorded, &new).is_some());
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(child);
         assert_eq!(held, [true, true, false, false]);
         // The old name matches too, because a half-started holder has nothing mounted yet.
         assert_eq!(found, [true, true, false, true]);
@@ -360,21 +354,12 @@ mod tests {
         if skipped::without_root() {
             return;
         }
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &TempDir::new();
         let script = "mount -t tmpfs other /run && ln -s $0 /run/lab && echo ready && read -r end";
-        let mut child = Command::new("unshare")
-            .args(["--mount", "sh", "-c", script, root.as_str()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let said = first_line(child.stdout.take().unwrap(), START).unwrap();
-        let process = ProcessId::of(child.id()).unwrap();
-        let found = [holds(process, root), marked(root).contains(&process)];
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert_eq!((said.as_str(), found), ("ready", [false; 2]));
+        let mut child = Process::unshare(&["--mount", "sh", "-c", script, root.as_str()]);
+        assert_eq!(child.first_line(), "ready");
+        assert!(!holds(child.id(), root));
+        assert!(!marked(root).contains(&child.id()));
     }
 
     /// Tests as much as the current user's privileges allow.
@@ -387,16 +372,11 @@ mod tests {
             if let Some(user) = user {
                 command.uid(user);
             }
-            let Ok(mut child) = command.spawn() else {
-                return None;
-            };
+            let mut child = command.spawn().ok()?;
             // A spawn returns a moment before the kernel shows the new program's environment.
             let environment = format!("/proc/{}/environ", child.id());
-            let begun = Instant::now();
-            while fs::read(&environment).is_ok_and(|text| text.is_empty()) {
-                assert!(begun.elapsed() < Duration::from_secs(10), "no environment");
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            let is_empty = || fs::read(&environment).is_ok_and(|text| text.is_empty());
+            eventually("it has an environment", || !is_empty());
             let found = marked(root).iter().any(|process| process.pid == child.id());
             child.kill().unwrap();
             child.wait().unwrap();

@@ -317,6 +317,7 @@ fn write<T: Serialize>(file: &Utf8Path, value: &T) -> Result<(), LabError> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     pub(in crate::lab) fn host(directory: &Utf8Path) -> Host {
         let host = Host {
@@ -345,8 +346,7 @@ pub(super) mod tests {
 
     #[test]
     fn case_secrets_a_damaged_registration_is_an_error_but_keeps_nobody_from_going() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory = &TempDir::new();
         let host = host(directory);
         let [one, other] =
             [("a", "one"), ("a", "other")].map(|(state, cluster)| lab(directory, state, cluster));
@@ -380,8 +380,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_name_is_given_once_and_settings_go_back_with_the_last_lab() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory = &TempDir::new();
         let host = host(directory);
         let events = Events::none();
         let [one, other, same] = [("a", "one"), ("a", "other"), ("b", "one")]
@@ -417,8 +416,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_setting_changed_by_an_administrator_stays() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory = &TempDir::new();
         let host = host(directory);
         let one = lab(directory, "a", "one");
         let shared = Connect::Uri("lxc:///system".to_owned());

@@ -139,6 +139,7 @@ pub(super) fn program() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{Process, TempDir};
 
     /// The test's parent is an ancestor; its child and the test itself are not.
     #[test]
@@ -146,21 +147,16 @@ mod tests {
         let held = |pid: u32| LockError::Held(format!("process {pid} (regent verify) since then"));
         let parent = std::os::unix::process::parent_id();
         assert!(held(parent).is_held_by_an_ancestor());
-        let mut child = std::process::Command::new("sleep")
-            .arg("60")
-            .spawn()
-            .unwrap();
-        assert!(!held(child.id()).is_held_by_an_ancestor());
-        child.kill().unwrap();
-        child.wait().unwrap();
+        let child = Process::spawn(std::process::Command::new("sleep").arg("60"));
+        assert!(!held(child.id().pid).is_held_by_an_ancestor());
         assert!(!held(std::process::id()).is_held_by_an_ancestor());
         assert!(!LockError::Held("nobody".to_owned()).is_held_by_an_ancestor());
     }
 
     #[test]
     fn a_busy_lock_names_its_holder() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap().join("lock");
+        let directory = TempDir::new();
+        let path = directory.join("lock");
         let lock = Lock::take(&path, Duration::ZERO).unwrap();
         let error = Lock::take(&path, Duration::from_millis(20)).unwrap_err();
         let (said, id) = (error.to_string(), std::process::id());

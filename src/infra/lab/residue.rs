@@ -140,26 +140,20 @@ fn files(top: &Utf8Path, state: &Utf8Path, lines: &mut BTreeSet<String>) -> io::
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{Process, TempDir};
     use std::os::unix::process::CommandExt as _;
     use std::process::Command;
 
     #[test]
     fn a_file_a_directory_and_a_process_are_noticed() {
-        let directory = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(directory.path()).unwrap();
+        let state: &Utf8Path = &TempDir::new();
         let before = Snapshot::take(state).unwrap();
 
         let nodes = state.join("labs/demo/nodes");
         fs::create_dir_all(&nodes).unwrap();
         fs::create_dir_all(state.join("store/abc")).unwrap();
-        let mut child = Command::new("sleep")
-            .arg0(&nodes)
-            .arg("60")
-            .spawn()
-            .unwrap();
+        let child = Process::spawn(Command::new("sleep").arg0(&nodes).arg("60"));
         let after = Snapshot::take(state).unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
 
         let own = |line: &String| line.contains(state.as_str());
         let found: Vec<String> = before.difference(&after).into_iter().filter(own).collect();
@@ -167,7 +161,7 @@ mod tests {
             format!("+ file {state}/labs"),
             format!("+ file {state}/labs/demo"),
             format!("+ file {nodes}"),
-            format!("+ process {} {nodes} 60", child.id()),
+            format!("+ process {} {nodes} 60", child.id().pid),
         ];
         expected.sort();
         assert_eq!(found, expected);

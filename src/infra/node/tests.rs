@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::*;
+use crate::testing::TempDir;
 
 /// The state of connections through the relay.
 #[derive(Clone, Copy, PartialEq)]
@@ -367,8 +368,7 @@ async fn an_unreachable_node_reports_the_last_error() {
 async fn only_changed_files_are_replaced() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     let m = machine().await;
-    let directory = tempfile::tempdir().unwrap();
-    let root = camino::Utf8Path::from_path(directory.path()).unwrap();
+    let root = &TempDir::new();
     let file = |path: &str, mode, content: &[u8]| NodeFile {
         path: root.join(path),
         mode,

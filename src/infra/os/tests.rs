@@ -1,27 +1,16 @@
 use std::fs;
 use std::process::Command;
 
-use camino::Utf8Path;
 use regent_store as store;
 use regent_testing::skipped;
 
 use super::*;
+use crate::testing::TempDir;
 
 const ROCKY: &str = "ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\nVERSION_ID=\"9.4\"\n";
 
 /// Stand-ins for the RHEL family's programs. Only `/usr/bin/kubelet` belongs to a package.
-const RPM: &str = r#"
-rpm() {
-    case "$*" in
-    *--queryformat*/usr/bin/kubelet) echo kubelet-1.33.4-150500.1.1 ;;
-    *--file\ /usr/bin/kubelet) ;;
-    *--file*) echo "file is not owned by any package"; return 1 ;;
-    *) echo rpm "$@" ;;
-    esac
-}
-dnf() { echo dnf "$@"; }
-restorecon() { echo restorecon "$@"; }
-"#;
+const RPM: &str = include_str!("fixtures/rpm.sh");
 
 /// Runs `commands` on a system with this os-release file.
 fn on(release: &str, commands: &str) -> String {
@@ -107,8 +96,8 @@ fn the_debian_family_finds_the_packages_of_files() {
 
 #[test]
 fn the_rhel_family_unpacks_without_dpkg() {
-    let scratch = tempfile::tempdir().unwrap();
-    let part = Utf8Path::from_path(scratch.path()).unwrap().join("part");
+    let scratch = TempDir::new();
+    let part = scratch.join("part");
     fs::create_dir(&part).unwrap();
     fs::write(part.join("file"), "content").unwrap();
     let Ok(packed) = store::packed(&part) else {

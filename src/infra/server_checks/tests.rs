@@ -1,4 +1,4 @@
-use regent_model::config::PodNetwork;
+use regent_model::config::{ClusterSpec, PodNetwork};
 use regent_model::fixture::planned;
 use regent_model::plan::Plan;
 
@@ -62,6 +62,11 @@ pub(super) fn told(findings: Vec<Finding>) -> Vec<String> {
             }
         });
     told.collect()
+}
+
+fn load(text: &str) -> ClusterSpec {
+    let loaded = regent_model::config::load(text, "", &Default::default());
+    loaded.unwrap().spec
 }
 
 /// A control-plane node and a worker.
@@ -262,9 +267,7 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     }
     let endpoint = "10.0.0.10".parse().unwrap();
     let text = describe(&machines, 3, endpoint).unwrap();
-    let spec = regent_model::config::load(&text, "", &Default::default())
-        .unwrap()
-        .spec;
+    let spec = load(&text);
     let named = spec
         .control_plane
         .machines
@@ -284,11 +287,7 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
         describe(&machines, 3, endpoint),
         describe_with(&machines, 4, endpoint, true, Default::default()),
     ] {
-        let loaded = regent_model::config::load(&text.unwrap(), "", &Default::default());
-        assert_eq!(
-            loaded.unwrap().spec.network.cni,
-            regent_model::config::PodNetwork::Flannel
-        );
+        assert_eq!(load(&text.unwrap()).network.cni, PodNetwork::Flannel);
     }
     assert!(subnets(&machines).is_some() && subnets(&machines[..3]).is_none());
 }
@@ -320,8 +319,7 @@ fn an_older_kubernetes_gets_its_dns_budget() {
     let endpoint = "10.0.0.10".parse().unwrap();
     for (version, share) in [("1.33.4", "60%"), ("1.34.3", "10%")] {
         let text = describe_with(&machines, 3, endpoint, false, version.parse().unwrap());
-        let loaded = regent_model::config::load(&text.unwrap(), "", &Default::default());
-        let budgets = loaded.unwrap().spec.budgets;
+        let budgets = load(&text.unwrap()).budgets;
         assert_eq!(budgets.cluster_dns_failures.to_string(), share);
     }
 }
@@ -330,11 +328,8 @@ fn an_older_kubernetes_gets_its_dns_budget() {
 #[test]
 fn case_no_workers() {
     let machines: Vec<_> = (1..=4).map(machine).collect();
-    let spec = |machines: &[Machine]| {
-        let text = describe(machines, 3, "10.0.0.10".parse().unwrap()).unwrap();
-        let loaded = regent_model::config::load(&text, "", &Default::default());
-        loaded.unwrap().spec
-    };
+    let endpoint = "10.0.0.10".parse().unwrap();
+    let spec = |machines: &[Machine]| load(&describe(machines, 3, endpoint).unwrap());
     assert!(!spec(&machines).control_plane.schedulable);
     let plan = regent_model::plan::derive::plan(
         &spec(&machines[..3]),

@@ -200,23 +200,7 @@ mod tests {
 
     use super::*;
 
-    const BY_HAND: &str = "\
-# Work clusters
-apiVersion: v1
-clusters:
-  - name: prod   # careful
-    cluster: {server: 'https://prod.example.com', future: 1}
-
-# People
-users:
-- name: me
-  user:
-    exec:
-      args:
-      - --id
-      - \"007\"
-unknown: [1, 2]
-";
+    const BY_HAND: &str = include_str!("fixtures/by-hand.yaml");
 
     fn edited(text: &str, settings: Option<Value>) -> String {
         let mut document = Document::parse(text.to_owned()).unwrap();

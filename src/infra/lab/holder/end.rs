@@ -61,20 +61,11 @@ fn is_dying(process: &ProcessId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::process::{Command, Stdio};
 
     use regent_testing::skipped;
 
     use super::*;
-    use crate::lab::holder::{START, first_line};
-
-    fn until(what: &str, holds: impl Fn() -> bool) {
-        let begun = Instant::now();
-        while !holds() {
-            assert!(begun.elapsed() < START, "never: {what}");
-            std::thread::sleep(Duration::from_millis(1));
-        }
-    }
+    use crate::testing::{Process, eventually};
 
     /// A second `down` must not report success while a killed holder is still stuck.
     #[test]
@@ -84,15 +75,10 @@ mod tests {
         }
         // PID 1 cannot exit until the second process is reaped, which their parent outside never does.
         let script = "sleep 60 & first=$!; sleep 60 & echo $first; exec sleep 60";
-        let mut parent = Command::new("unshare")
-            .args(["--pid", "sh", "-c", script])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let first = first_line(parent.stdout.take().unwrap(), START).unwrap();
-        let first = ProcessId::of(first.parse().unwrap()).unwrap();
-        for process in [first, ProcessId::of(parent.id()).unwrap()] {
-            until("it sleeps", || process.arguments() == ["sleep", "60"]);
+        let mut parent = Process::unshare(&["--pid", "sh", "-c", script]);
+        let first = ProcessId::of(parent.first_line().parse().unwrap()).unwrap();
+        for process in [first, parent.id()] {
+            eventually("it sleeps", || process.arguments() == ["sleep", "60"]);
         }
         let paths = LabPaths::new("/nowhere".into(), &"dying".parse().unwrap());
 
@@ -100,10 +86,9 @@ mod tests {
         assert_eq!(first.arguments(), ["sleep", "60"], "it holds another lab");
 
         first.kill().unwrap();
-        until("it is dying", || first.namespace("mnt").is_none());
+        eventually("it is dying", || first.namespace("mnt").is_none());
         let stuck = end_within(&paths, Some(first), Duration::ZERO);
-        parent.kill().unwrap();
-        parent.wait().unwrap();
+        drop(parent);
         assert!(matches!(stuck, Err(LabError::Unkillable { pid, .. }) if pid == first.pid));
 
         end(&paths, Some(first)).unwrap();

@@ -2,11 +2,11 @@ use std::collections::BTreeMap;
 
 use regent_model::config::MachineAddress;
 use regent_model::fixture::planned;
-use regent_store::image::NodeImage;
 
 use super::*;
 use crate::lab::fixture::{kept, recorded, scratch};
 use crate::lab::{ActiveFault, LockFile};
+use crate::testing::{TempDir, image};
 
 /// A child of the lock's holder is refused like any other process, unless the lab is lent.
 #[test]
@@ -91,11 +91,12 @@ fn case_secrets_a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
 #[test]
 fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
     let (_scratch, paths) = scratch();
-    let missing = |record: Option<&Record>, secrets: Option<&Secrets>| match check_complete(
-        &paths, record, secrets,
-    ) {
-        Err(LabError::Incomplete { missing, .. }) => Some(missing),
-        _ => None,
+    let missing = |record: Option<&Record>, secrets: Option<&Secrets>| {
+        let checked = check_complete(&paths, record, secrets);
+        match checked {
+            Err(LabError::Incomplete { missing, .. }) => Some(missing),
+            _ => None,
+        }
     };
     let mut record = Record::new(&paths, Connection::new(Driver::Lxc)).unwrap();
     assert_eq!(
@@ -103,12 +104,7 @@ fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
         None,
         "an `up` that was killed early goes on"
     );
-    record.image = Some(NodeImage {
-        root: "/store/root".into(),
-        containerd: "/store/containerd".into(),
-        machine: None,
-        parts: Vec::new(),
-    });
+    record.image = Some(image("/store/root"));
     assert_eq!(missing(Some(&record), None), Some(paths.secrets()));
     let secrets = Secrets::ensure(&paths, [].into_iter()).unwrap();
     assert_eq!(missing(None, Some(&secrets)), Some(paths.record()));
@@ -220,12 +216,6 @@ fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
     let plan = planned(|_| {});
     kept(&paths, &plan);
     let lab = Lab::hold(&paths).unwrap().unwrap();
-    let image = |root: &str| NodeImage {
-        root: root.into(),
-        containerd: "/store/containerd".into(),
-        machine: None,
-        parts: Vec::new(),
-    };
     let lock_file = LockFile::current().unwrap();
     lab.record_initial_image(&image("/store/old"), Some(&lock_file))
         .unwrap();
@@ -277,8 +267,7 @@ fn case_second_up() {
 /// Each `down` removes the directory of all labs if it is empty.
 #[test]
 fn commands_on_different_labs_do_not_fail_on_each_other_s_cleanup() {
-    let scratch = tempfile::tempdir().unwrap();
-    let state = camino::Utf8Path::from_path(scratch.path()).unwrap();
+    let state = &TempDir::new();
     std::thread::scope(|scope| {
         for cluster in ["one", "two"] {
             let paths = LabPaths::new(state, &cluster.parse().unwrap());

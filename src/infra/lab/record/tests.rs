@@ -6,6 +6,7 @@ use regent_model::plan::derive;
 
 use super::*;
 use crate::lab::fixture::scratch;
+use crate::testing::image;
 
 fn record(paths: &LabPaths) -> Record {
     let connection = Connection {
@@ -28,10 +29,8 @@ fn record(paths: &LabPaths) -> Record {
         sha256: "ab".repeat(32),
     });
     record.image = Some(NodeImage {
-        root: "/store/root".into(),
-        containerd: "/store/containerd".into(),
-        machine: None,
         parts: vec![("node-root".to_owned(), "/store/root".into())],
+        ..image("/store/root")
     });
     let node = "m1".parse().unwrap();
     record.faults = vec![ActiveFault::now(node, "pause", "regent node resume m1")];

@@ -170,6 +170,7 @@ mod tests {
     use regent_testing::skipped;
 
     use super::*;
+    use crate::testing::TempDir;
     use std::io::{Read as _, Write as _};
     use std::net::{Shutdown, TcpStream};
     use std::os::unix::net::UnixListener;
@@ -183,8 +184,8 @@ mod tests {
         if skipped::without_root() {
             return None;
         }
-        let directory = tempfile::tempdir().unwrap();
-        let socket = Utf8Path::from_path(directory.path()).unwrap().join("far");
+        let directory = TempDir::new();
+        let socket = directory.join("far");
         let listener = UnixListener::bind(&socket).unwrap();
         let address: SocketAddrV4 = "198.18.0.21:22".parse().unwrap();
         let relay = Relay::start(vec![(address, socket)]).unwrap();

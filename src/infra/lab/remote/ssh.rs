@@ -225,6 +225,7 @@ mod tests {
     use regent_model::config::RemoteUri;
 
     use super::*;
+    use crate::testing::TempDir;
     use camino::Utf8Path;
     use regent_model::wait::Wait;
     use std::fs;
@@ -249,8 +250,7 @@ mod tests {
 
     #[test]
     fn ssh_is_told_all_that_the_uri_says() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory: &Utf8Path = &TempDir::new();
         let script = format!("echo \"$@\" >{directory}/arguments; echo Welcome; {RUN}");
         let ssh = Ssh::start(options(directory, &script)).unwrap();
         assert_eq!(ssh.run("asking", "echo a; echo b >&2").unwrap(), "a\nb\n");
@@ -277,8 +277,7 @@ mod tests {
     /// A jump host may forbid commands.
     #[test]
     fn without_a_shell_ssh_itself_says_that_it_listens() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory: &Utf8Path = &TempDir::new();
         let script = "for option; do case $option in LocalCommand=*) eval \"${option#*=}\" ;; esac; done; exec sleep 60";
         let ssh = Ssh::start(SshOptions {
             session: Session::None,
@@ -289,8 +288,7 @@ mod tests {
 
     #[test]
     fn a_failed_login_has_its_cause_and_a_test_command() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory: &Utf8Path = &TempDir::new();
         let script = "echo banner >&2; echo 'Permission denied (publickey).' >&2; exit 255";
         match Ssh::start(options(directory, script)).map(drop) {
             Err(RemoteError::Login { said, attempt, .. }) => {
@@ -303,8 +301,7 @@ mod tests {
 
     #[test]
     fn a_shell_that_died_is_opened_again_and_ends_with_its_owner() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let directory: &Utf8Path = &TempDir::new();
         let ssh = Ssh::start(options(directory, RUN)).unwrap();
         let first = ssh.run("asking", "echo $PPID; kill $$ && sleep 1");
         assert!(matches!(first, Err(RemoteError::Lost { .. })), "{first:?}");

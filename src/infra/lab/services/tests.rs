@@ -1,15 +1,14 @@
-use std::process::Child;
-
 use regent_testing::skipped;
 
 use super::*;
-use crate::lab::holder::{START, first_line};
+use crate::lab::holder::START;
+use crate::testing::{Process, TempDir};
 
 /// A stand-in for a holder: PID 1 of new PID and network namespaces.
 struct Bench {
     services: Services,
-    unshare: Child,
-    _directory: tempfile::TempDir,
+    unshare: Process,
+    _directory: TempDir,
 }
 
 impl Bench {
@@ -19,30 +18,17 @@ impl Bench {
         }
         let script =
             "read -r pid _ </proc/self/stat; echo $pid; exec env --ignore-signal=CHLD sleep 100";
-        let mut unshare = Command::new("unshare")
-            .args(["--net", "--pid", "--kill-child", "sh", "-c", script])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let pid = first_line(unshare.stdout.take().unwrap(), START).unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap();
+        let mut unshare = Process::unshare(&["--net", "--pid", "--kill-child", "sh", "-c", script]);
+        let directory = TempDir::new();
         let services = Services {
-            directory: path.join("services"),
-            holder: ProcessId::of(pid.parse().unwrap()).unwrap(),
+            directory: directory.join("services"),
+            holder: ProcessId::of(unshare.first_line().parse().unwrap()).unwrap(),
         };
         Some(Self {
             services,
             unshare,
             _directory: directory,
         })
-    }
-}
-
-impl Drop for Bench {
-    fn drop(&mut self) {
-        let _ = self.unshare.kill();
-        let _ = self.unshare.wait();
     }
 }
 
@@ -118,7 +104,7 @@ fn a_failed_start_quotes_the_log() {
 fn a_process_outside_the_lab_is_never_killed() {
     let Some(bench) = Bench::start() else { return };
     let services = &bench.services;
-    let other = ProcessId::of(bench.unshare.id()).unwrap();
+    let other = bench.unshare.id();
     private_directory(&services.directory).unwrap();
     let stat = fs::read(format!("/proc/{}/stat", other.pid)).unwrap();
     fs::write(services.file("one", "pid"), stat).unwrap();

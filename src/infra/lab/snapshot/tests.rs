@@ -1,21 +1,18 @@
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Stdio;
 use std::time::Duration;
 
 use regent_model::fixture::planned;
-use regent_store::image::NodeImage;
 use regent_testing::skipped;
 
 use super::*;
 use crate::lab::fixture::{begun, recorded, scratch};
-use crate::lab::holder::{START, first_line};
 use crate::lab::lock::Lock;
+use crate::testing::{Process, TempDir, image};
 
 /// Files that a node writes are copied. The store's files and the saved memory are shared.
 #[test]
 fn a_copy_shares_only_what_the_store_has() {
-    let scratch = tempfile::tempdir().unwrap();
-    let root = Utf8Path::from_path(scratch.path()).unwrap();
+    let root = &TempDir::new();
     let (from, to) = (root.join("from"), root.join("to/lab"));
     let containerd = "nodes/m1/var/containerd";
     let saved = "libvirt/var/lib/libvirt/qemu/save";
@@ -62,8 +59,8 @@ fn a_copy_shares_only_what_the_store_has() {
 /// All copies use one directory, and the lock's holder may be writing to it.
 #[test]
 fn a_copy_is_kept_while_the_lab_is_locked() {
-    let scratch = tempfile::tempdir().unwrap();
-    let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    let scratch = TempDir::new();
+    let (lab, name, _) = kept(&scratch);
     let copied = partial(&lab).join("lab");
     fs::create_dir_all(&copied).unwrap();
     let held = lock(&lab).unwrap();
@@ -86,15 +83,9 @@ fn a_snapshot_goes_from_a_full_disk() {
         return;
     }
     let script = "mount -t tmpfs -o size=1m,nr_inodes=64 full /run && echo ready && read -r end";
-    let mut disk = Command::new("unshare")
-        .args(["--mount", "sh", "-c", script])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let said = first_line(disk.stdout.take().unwrap(), START).unwrap();
-    assert_eq!(said, "ready");
-    let state = Utf8PathBuf::from(format!("/proc/{}/root/run", disk.id()));
+    let mut disk = Process::unshare(&["--mount", "sh", "-c", script]);
+    assert_eq!(disk.first_line(), "ready");
+    let state = Utf8PathBuf::from(format!("/proc/{}/root/run", disk.id().pid));
     let (lab, name, _) = kept(&state);
     let full = |done: io::Result<()>| is_full(&done.unwrap_err());
     assert!(full(fs::write(state.join("full"), vec![0_u8; 2 << 20])));
@@ -105,10 +96,7 @@ fn a_snapshot_goes_from_a_full_disk() {
     let mut files = (0..).map(|number| fs::write(state.join(number.to_string()), ""));
     assert!(full(files.find(Result::is_err).unwrap()));
     Snapshot::remove(&lab, &name).unwrap();
-    let left = Snapshot::path(&lab, &name).exists();
-    disk.kill().unwrap();
-    disk.wait().unwrap();
-    assert!(!left);
+    assert!(!Snapshot::path(&lab, &name).exists());
 }
 
 /// A snapshot taken during an unfinished operation must still allow `regent rollback`.
@@ -135,15 +123,10 @@ fn a_snapshot_keeps_the_rollback_plan() {
 
 #[test]
 fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
-    let scratch = tempfile::tempdir().unwrap();
-    let (lab, name, mut record) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    let scratch = TempDir::new();
+    let (lab, name, mut record) = kept(&scratch);
     fs::create_dir_all(lab.root()).unwrap();
-    record.image = Some(NodeImage {
-        root: "/store/gone".into(),
-        containerd: "/store/gone".into(),
-        machine: None,
-        parts: Vec::new(),
-    });
+    record.image = Some(image("/store/gone"));
     let snapshot = LabPaths::new(&Snapshot::path(&lab, &name), lab.cluster());
     record.write(&snapshot).unwrap();
     let refused = Snapshot::put_back(&lab, &name, &Events::none());
@@ -154,8 +137,8 @@ fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
 /// If `cluster.yaml` got `machines:` after the snapshot, a restore must not remove the cluster on those servers.
 #[test]
 fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
-    let scratch = tempfile::tempdir().unwrap();
-    let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    let scratch = TempDir::new();
+    let (lab, name, _) = kept(&scratch);
     crate::lab::fixture::kept(&lab, &planned(|_| {}));
     let refused = Snapshot::put_back(&lab, &name, &Events::none());
     let elsewhere = matches!(refused, Err(LabError::SnapshotElsewhere(_)));

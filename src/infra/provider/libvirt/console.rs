@@ -36,11 +36,12 @@ pub(super) fn legible(said: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TempDir;
 
     #[test]
     fn the_end_of_a_console_is_read_without_its_colours() {
-        let directory = tempfile::tempdir().unwrap();
-        let log = Utf8Path::from_path(directory.path()).unwrap().join("log");
+        let directory = TempDir::new();
+        let log = directory.join("log");
         let mut text = "x".repeat(20_000);
         for line in 0..40 {
             text.push_str(&format!(

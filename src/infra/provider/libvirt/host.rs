@@ -109,12 +109,13 @@ pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
 mod tests {
     use super::*;
     use crate::node::KeyPair;
+    use crate::testing::TempDir;
 
     /// An overlay works only over the image that it was created for. A new image needs a recreated node.
     #[test]
     fn a_node_boots_what_it_was_made_with() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap().join("m1");
+        let directory = TempDir::new();
+        let path = directory.join("m1");
         let media = |root: &str| NodeMedia {
             boot: Boot::Container {
                 root: root.into(),
@@ -134,8 +135,8 @@ mod tests {
 
     #[test]
     fn a_partial_file_is_recreated_and_a_complete_one_is_kept() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap().join("disk");
+        let directory = TempDir::new();
+        let path = directory.join("disk");
         let node: NodeName = "m1".parse().unwrap();
         let make = |text: &'static str| {
             move |partial: &Utf8Path| {
@@ -151,6 +152,6 @@ mod tests {
         create_once(&node, &path, make("whole")).unwrap();
         create_once(&node, &path, make("another")).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "whole");
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&*directory).unwrap().count(), 1);
     }
 }

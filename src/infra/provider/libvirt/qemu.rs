@@ -189,18 +189,16 @@ mod tests {
 
     #[test]
     fn a_machine_s_process_is_known_by_its_whole_name() {
-        let arguments =
-            |guest: &str| ["/usr/bin/qemu-system-x86_64", "-name", guest, "-S"].map(str::to_owned);
-        assert!(names(
-            &arguments("guest=demo-m1,debug-threads=on"),
-            "demo-m1"
-        ));
-        assert!(names(&arguments("guest=demo-m1"), "demo-m1"));
-        assert!(!names(
-            &arguments("guest=demo-m11,debug-threads=on"),
-            "demo-m1"
-        ));
-        assert!(!names(&arguments("demo-m1"), "demo-m1"));
+        for (guest, is_named) in [
+            ("guest=demo-m1,debug-threads=on", true),
+            ("guest=demo-m1", true),
+            ("guest=demo-m11,debug-threads=on", false),
+            ("demo-m1", false),
+        ] {
+            let arguments =
+                ["/usr/bin/qemu-system-x86_64", "-name", guest, "-S"].map(str::to_owned);
+            assert_eq!(names(&arguments, "demo-m1"), is_named, "{guest}");
+        }
         assert!(!names(&[], "demo-m1"));
     }
 }

@@ -156,12 +156,13 @@ impl ImageReceiver for ImageBundle<'_> {
 mod tests {
     use std::io::Write as _;
     use std::net::TcpListener;
-    use std::process::{Command, Stdio};
+    use std::process::Stdio;
 
     use regent_testing::skipped;
 
     use super::*;
     use crate::provider::machines::machine::SCRIPT;
+    use crate::testing::{TempDir, eval};
 
     /// Whether a server that expects `packed` and gets `handed` installs the image. Asserts that no other file is left.
     fn is_fetched(home: &Utf8Path, packed: &[u8], handed: Vec<u8>) -> bool {
@@ -176,9 +177,7 @@ mod tests {
         fs::create_dir(home).unwrap();
         let (bytes, sha256) = (packed.len(), Sha256::of(packed));
         let fetch = format!("home={home} offered={port}; fetch {bytes} {sha256} 127.0.0.1 image");
-        let fetched = Command::new("sh")
-            .args(["-c", SCRIPT, "sh", "eval", &fetch])
-            .output();
+        let fetched = eval(SCRIPT, &fetch).output();
         offer.join().unwrap();
         let is_fetched = fetched.unwrap().status.success();
         assert_eq!(home.join("images/image/file").exists(), is_fetched);
@@ -190,8 +189,7 @@ mod tests {
     /// The offering server, or the network in between, may be compromised.
     #[test]
     fn nothing_is_unpacked_but_what_regent_has_packed() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch: &Utf8Path = &TempDir::new();
         let packed = ["ours", "else"].map(|name| {
             let image = scratch.join("store").join(name);
             fs::create_dir_all(&image).unwrap();
@@ -210,16 +208,14 @@ mod tests {
 
     #[test]
     fn an_interrupted_upload_resumes() {
-        let scratch = tempfile::tempdir().unwrap();
-        let home = Utf8Path::from_path(scratch.path()).unwrap();
+        let home: &Utf8Path = &TempDir::new();
         let packed: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
         let (bytes, sha256) = (packed.len(), Sha256::of(&packed));
         // Returns the size of the partial file that remains.
         let keep = |from: usize, sent: &[u8]| {
             let keep =
                 format!("home={home}; (keep {bytes} {sha256} {from}) || true; begun {sha256}");
-            let mut keeping = Command::new("sh");
-            keeping.args(["-c", SCRIPT, "sh", "eval", &keep]);
+            let mut keeping = eval(SCRIPT, &keep);
             keeping.stdin(Stdio::piped()).stdout(Stdio::piped());
             let mut keeping = keeping.stderr(Stdio::null()).spawn().unwrap();
             keeping.stdin.take().unwrap().write_all(sent).unwrap();

@@ -99,35 +99,16 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
 
     use super::*;
+    use crate::testing::eval;
 
     /// Calls functions of the script with stand-ins for everything that would change this machine. Returns their output
     /// and the calls of the stand-ins. `running` lists the active units.
     fn calls(running: &str, functions: &str) -> String {
         let scratch = tempfile::tempdir().unwrap();
-        let stand_ins = r#"
-            STATE=state
-            log() { echo "$@" >>calls; }
-            systemctl() {
-                case $1 in
-                is-active) eval "unit=\$$#"; case " $RUNNING " in *" $unit "*) echo active ;; *) false ;; esac ;;
-                show) echo "pid-of-$5" ;;
-                *) log systemctl "$@" ;;
-                esac
-            }
-            xargs() { "$@" $(cat); }
-            nft() { log nft "$@"; [ "$1" != -f ] || cat >>calls; }
-            sh() { :; }
-            ip() { echo '2: eth0    inet 198.18.0.21/24 scope global eth0'; }
-            revert_after() { log "revert after $1"; }
-            pod_processes() { [ -e killed ] || echo pid-of-pod; }
-            kill() { log kill "$@"; : >killed; }
-        "#;
-        let output = Command::new("sh")
-            .args(["-c", SCRIPT, "sh", "eval"])
-            .arg(format!("{stand_ins}\n{functions}; cat calls"))
+        let stand_ins = include_str!("fixtures/outage-stand-ins.sh");
+        let output = eval(SCRIPT, &format!("{stand_ins}\n{functions}; cat calls"))
             .current_dir(scratch.path())
             .env("RUNNING", running)
             .env("SSH_CONNECTION", "198.18.0.1 50000 198.18.0.21 2222")

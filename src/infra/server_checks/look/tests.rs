@@ -1,4 +1,10 @@
 use super::*;
+use crate::testing::{sh, stdout};
+
+fn parsed(facts: &str) -> Machine {
+    let at = Timestamp::UNIX_EPOCH;
+    read(&"m1".parse().unwrap(), facts, (at, at))
+}
 
 #[test]
 fn facts_are_parsed_and_skew_excludes_the_check_s_duration() {
@@ -22,18 +28,12 @@ fn facts_are_parsed_and_skew_excludes_the_check_s_duration() {
 /// A compromised server must not inject commands into other servers through its address.
 #[test]
 fn an_invalid_address_is_dropped() {
-    let at = Timestamp::UNIX_EPOCH;
-    for (said, taken) in [
+    for (address, taken) in [
         ("10.0.0.2", "10.0.0.2"),
         ("10.0.0.2; do reboot; done; for peer in", ""),
         ("$(reboot)", ""),
     ] {
-        let machine = read(
-            &"m1".parse().unwrap(),
-            &format!("address={said}\n"),
-            (at, at),
-        );
-        assert_eq!(machine.address, taken);
+        assert_eq!(parsed(&format!("address={address}\n")).address, taken);
     }
 }
 
@@ -44,20 +44,13 @@ fn without_a_default_route_a_machine_has_the_address_that_was_logged_in_to() {
         ip() { [ $4 = get ] || printf '%s\\n' '2: docker0 inet 172.17.0.1/16' '3: eth0 inet 10.0.0.2/24'; }";
     let (until_known, _) = LOOK.split_once("echo \"mtu=").unwrap();
     let script = format!("{STANDS_IN}\n{until_known}");
-    let at = Timestamp::UNIX_EPOCH;
     for (connection, taken) in [
         ("10.0.0.9 50000 10.0.0.2 22", "10.0.0.2"),
         // The address is translated, or `SSH_CONNECTION` is unset.
         ("192.0.2.9 50000 192.0.2.2 22", "172.17.0.1"),
         ("", "172.17.0.1"),
     ] {
-        let looked = std::process::Command::new("sh")
-            .args(["-c", &script])
-            .env("SSH_CONNECTION", connection)
-            .output()
-            .unwrap();
-        let said = String::from_utf8(looked.stdout).unwrap();
-        let machine = read(&"m1".parse().unwrap(), &said, (at, at));
+        let machine = parsed(&stdout(sh(&script).env("SSH_CONNECTION", connection)));
         assert_eq!((&*machine.address, machine.routed), (taken, false));
     }
 }
@@ -74,12 +67,8 @@ fn a_slow_disk_is_judged_by_the_writes_that_it_takes_in_a_while() {
     let (_, writes) = LOOK.split_once(" && file=").unwrap();
     let (writes, _) = writes.split_once("\nfi\n").unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let looked = std::process::Command::new("sh")
-        .args(["-c", &format!("{STANDS_IN}\nif file={writes}\nfi")])
-        .current_dir(&directory)
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8(looked.stdout).unwrap(), "sync=0.9\n");
+    let script = format!("{STANDS_IN}\nif file={writes}\nfi");
+    assert_eq!(stdout(sh(&script).current_dir(&directory)), "sync=0.9\n");
 }
 
 /// On such a server `up` would succeed, but its pods would be unreachable.
@@ -89,7 +78,6 @@ fn a_forward_drop_policy_is_found_in_nftables_too() {
         nft() { [ "$3" != "$family" ] || echo 'type filter hook forward priority filter; policy drop;'; }"#;
     let (_, asks) = LOOK.split_once("/ip_forward)\"\n").unwrap();
     let (asks, _) = asks.split_once("ip -o link").unwrap();
-    let at = Timestamp::UNIX_EPOCH;
     for (policy, family, drops) in [
         ("ACCEPT", "none", false),
         ("DROP", "none", true),
@@ -99,17 +87,8 @@ fn a_forward_drop_policy_is_found_in_nftables_too() {
         ("ACCEPT", "ip6", false),
     ] {
         let stands_in = STANDS_IN.replace("POLICY", policy);
-        let looked = std::process::Command::new("sh")
-            .args(["-c", &format!("{stands_in}\n{asks}")])
-            .env("family", family)
-            .output()
-            .unwrap();
-        let said = String::from_utf8(looked.stdout).unwrap();
-        assert_eq!(
-            read(&"m1".parse().unwrap(), &said, (at, at)).drops,
-            drops,
-            "{policy} {family}"
-        );
+        let facts = stdout(sh(&format!("{stands_in}\n{asks}")).env("family", family));
+        assert_eq!(parsed(&facts).drops, drops, "{policy} {family}");
     }
 }
 
@@ -134,16 +113,7 @@ fn failures_are_grouped_by_peer() {
 /// The test must work without `ping`, and must find the server's own address.
 #[test]
 fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
-    const NETWORK: &str = r#"set -e
-        ip link add here up type veth peer name there
-        ip address add 192.0.2.1/24 dev here
-        unshare --net sleep infinity &
-        until [ "$(readlink /proc/$!/ns/net)" != "$(readlink /proc/$$/ns/net)" ]; do :; done
-        ip link set there netns $!
-        nsenter --target $! --net sh -c 'ip address add 192.0.2.2/24 dev there; ip link set there up'
-        until ip link show here | grep -q 'state UP'; do :; done
-        ping() { false; }
-        set +e"#;
+    const NETWORK: &str = include_str!("fixtures/neighbour.sh");
     for (address, taken) in [
         ("192.0.2.1", true),
         ("192.0.2.2", true),

@@ -7,41 +7,31 @@ use regent_testing::skipped;
 
 use super::*;
 use crate::lab::fixture::scratch;
+use crate::testing::TempDir;
 
 const NOBODY: User = User(65534);
 
-const WORK: &str = "\
-# mine
-clusters:
-- {name: work, cluster: {server: 'https://work.example.com'}}
-contexts:
-- {name: work, context: {cluster: work, user: work}}
-current-context: work
-users:
-- {name: work, user: {token: abc}}
-";
+const WORK: &str = include_str!("../fixtures/work.yaml");
 
 /// A lab with an admin kubeconfig and a port, and a home directory.
 struct Bench {
     paths: LabPaths,
-    home: Utf8PathBuf,
-    _directories: [tempfile::TempDir; 2],
+    home: TempDir,
+    _state: tempfile::TempDir,
 }
 
 impl Bench {
     fn new() -> Self {
-        let ((state, paths), home) = (scratch(), tempfile::tempdir().unwrap());
-        let port = Some(20001);
-        State {
-            port,
+        let (_state, paths) = scratch();
+        let state = State {
+            port: Some(20001),
             ..State::default()
-        }
-        .write(&paths)
-        .unwrap();
+        };
+        state.write(&paths).unwrap();
         let bench = Self {
             paths,
-            home: Utf8Path::from_path(home.path()).unwrap().to_owned(),
-            _directories: [state, home],
+            home: TempDir::new(),
+            _state,
         };
         bench.rotate();
         bench
@@ -57,7 +47,7 @@ impl Bench {
     fn file(&self, name: &str, text: Option<&str>) -> KubeconfigFile {
         let path = self.home.join(name);
         text.inspect(|text| fs::write(&path, text).unwrap());
-        let user = User(rustix::process::geteuid().as_raw());
+        let user = User::current();
         KubeconfigFile { path, user }
     }
 
@@ -99,7 +89,7 @@ fn the_context_comes_and_goes_without_a_trace() {
     assert_eq!(bench.down(), "");
     assert_eq!(text(&file), WORK);
     assert_eq!(fs::metadata(&file.path).unwrap().mode() & 0o777, 0o640);
-    assert_eq!(fs::read_dir(&bench.home).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(&*bench.home).unwrap().count(), 1);
 }
 
 #[test]
@@ -205,7 +195,7 @@ fn root_writes_only_where_the_user_could() {
         return;
     }
     let bench = Bench::new();
-    chown(&bench.home, Some(NOBODY.0), None).unwrap();
+    chown(&*bench.home, Some(NOBODY.0), None).unwrap();
     let of_user = |name| KubeconfigFile {
         user: NOBODY,
         ..bench.file(name, None)

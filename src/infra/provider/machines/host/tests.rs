@@ -6,19 +6,20 @@ use regent_testing::skipped;
 
 use super::installation::variables;
 use super::*;
+use crate::testing::TempDir;
 
 /// A directory that stands in for a server.
-struct Server(tempfile::TempDir);
+struct Server(TempDir);
 
 impl Server {
     fn new() -> Self {
-        let server = Self(tempfile::tempdir().unwrap());
+        let server = Self(TempDir::new());
         fs::create_dir_all(server.path().join("node/host")).unwrap();
         server
     }
 
     fn path(&self) -> &Utf8Path {
-        Utf8Path::from_path(self.0.path()).unwrap()
+        &self.0
     }
 
     /// Runs commands with the script's functions. `$S` is the server's directory, and no package owns a file.
@@ -39,6 +40,13 @@ impl Server {
         let output = self.output(&["sh"], commands);
         assert!(output.status.success(), "{commands}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Runs commands that must fail, and returns their standard error.
+    fn fail(&self, commands: &str) -> String {
+        let output = self.output(&["sh"], commands);
+        assert!(!output.status.success(), "{commands}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
     }
 
     /// Lists the paths, modes and contents below `root`.
@@ -244,9 +252,8 @@ fn without_a_kubeconfig_only_a_node_that_regent_joined_is_removed() {
 fn a_server_of_another_cluster_is_not_claimed() {
     let server = Server::new();
     let joined = "rm -r node; mkdir kubernetes; : >kubernetes/kubelet.conf; begin lab/a";
-    let refused = server.output(&["sh"], joined);
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("a Kubernetes node already"), "{said}");
+    let stderr = server.fail(joined);
+    assert!(stderr.contains("a Kubernetes node already"), "{stderr}");
     assert!(!server.path().join("node").exists());
 }
 
@@ -262,11 +269,7 @@ fn parts_are_unpacked_in_both_formats_and_a_damaged_one_is_dropped() {
         );
         let whole = server.run(&format!("cp {path} node/images/{name}; {unpack}"));
         assert_eq!(whole, "program\n");
-        let cut = server.output(
-            &["sh"],
-            &format!("truncate -s -4 node/images/{name}; {unpack}"),
-        );
-        assert!(!cut.status.success(), "{cut:?}");
+        server.fail(&format!("truncate -s -4 node/images/{name}; {unpack}"));
         assert!(!server.path().join("node/images").join(name).exists());
     }
 }
@@ -282,11 +285,10 @@ fn deferred_images_are_imported_once_or_the_installation_is_repeated() {
     assert_eq!(said, "later\nimport b.packed\nb.packed\n");
     assert!(server.path().join("node/host/installed").exists());
 
-    let failed = server.output(
-        &["sh"],
-        &format!("step_images() {{ false; }}; {defers}; step_pending"),
-    );
-    assert!(!failed.status.success() && !server.path().join("node/host/installed").exists());
+    server.fail(&format!(
+        "step_images() {{ false; }}; {defers}; step_pending"
+    ));
+    assert!(!server.path().join("node/host/installed").exists());
     assert!(
         server
             .run(&format!("{imports}; {defers}"))
@@ -301,12 +303,8 @@ fn only_the_packages_that_regent_installed_are_removed() {
     let manager = r#"server_proxy() { :; }; unknown_packages() { cat installed; }
         unknown_hold() { echo hold "$@"; }; unknown_remove() { echo remove "$@"; }"#;
     let fails = "echo own >installed; unknown_install() { echo conntrack >>installed; echo no such version; false; }";
-    let failed = server.output(
-        &["sh"],
-        &format!("{manager}; {fails}; step_packages kubelet=1"),
-    );
-    let said = String::from_utf8(failed.stderr).unwrap();
-    assert_eq!(said, "cannot install kubelet=1: no such version\n");
+    let stderr = server.fail(&format!("{manager}; {fails}; step_packages kubelet=1"));
+    assert_eq!(stderr, "cannot install kubelet=1: no such version\n");
     let works = "echo vim >>installed; unknown_install() { echo kubelet >>installed; }";
     let said = server.run(&format!(
         "{manager}; {works}; step_packages kubelet=1; echo git >>installed; remove_packages"
@@ -315,40 +313,10 @@ fn only_the_packages_that_regent_installed_are_removed() {
 }
 
 /// The relevant lines of `containerd config dump` 1.7, with Docker's and Debian's settings.
-const CONTAINERD_1: &str = r#"disabled_plugins = ["cri", "zfs"]
-imports = ["/etc/containerd/config.toml"]
-root = "/data/containerd"
-[plugins]
-  [plugins."io.containerd.grpc.v1.cri"]
-    restrict_oom_score_adj = false
-    [plugins."io.containerd.grpc.v1.cri".cni]
-      bin_dir = "/usr/lib/cni"
-      conf_dir = "/var/lib/cni.d"
-    [plugins."io.containerd.grpc.v1.cri".containerd]
-      default_runtime_name = "runc"
-      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.kata.options]
-        SystemdCgroup = true
-      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-        cni_conf_dir = ""
-        [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-          SystemdCgroup = false
-    [plugins."io.containerd.grpc.v1.cri".registry]
-      config_path = ""
-"#;
+const CONTAINERD_1: &str = include_str!("fixtures/containerd-1.toml");
 
 /// The same for containerd 2, whose runtime may have no options.
-const CONTAINERD_2: &str = "disabled_plugins = []
-[plugins.'io.containerd.cri.v1.runtime']
-  restrict_oom_score_adj = false
-  [plugins.'io.containerd.cri.v1.runtime'.containerd]
-    default_runtime_name = 'nvidia'
-    [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.nvidia]
-      runtime_type = 'io.containerd.runc.v2'
-  [plugins.'io.containerd.cri.v1.runtime'.cni]
-    bin_dir = ''
-    bin_dirs = ['/usr/libexec/cni', '/opt/cni/bin']
-    conf_dir = '/etc/cni/net.d'
-";
+const CONTAINERD_2: &str = include_str!("fixtures/containerd-2.toml");
 
 #[test]
 fn an_unsuitable_containerd_is_adjusted_and_keeps_its_other_settings() {

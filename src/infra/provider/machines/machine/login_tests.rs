@@ -92,7 +92,7 @@ impl Setup {
     }
 
     /// Runs a script as `adopt` and the preflight do.
-    async fn script(&self, script: &str) -> std::result::Result<String, String> {
+    async fn script(&self, script: &str) -> Result<String, String> {
         let result = server_checks::run(&self.to, Some(&self.config()), script).await;
         result.map_err(|error| error.to_string())
     }

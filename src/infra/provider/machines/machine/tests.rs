@@ -10,6 +10,7 @@ use super::*;
 use crate::node::NodeFile;
 use crate::provider::Boot;
 use crate::provider::machines::pack::pack;
+use crate::testing::{TempDir, eval};
 
 /// The content of an image's file. It exceeds a pipe's buffer, so the receiver has started to unpack when the write
 /// returns.
@@ -20,8 +21,7 @@ fn file() -> Vec<u8> {
 /// Starts to receive an image, and writes the first part of its stream.
 fn begin(home: &Utf8Path, form: &str, stream: &[u8]) -> Child {
     let receive = format!("home={home}; receive image '{form}'");
-    let mut taking = Command::new("sh")
-        .args(["-c", SCRIPT, "sh", "eval", &receive])
+    let mut taking = eval(SCRIPT, &receive)
         .stdin(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
@@ -43,8 +43,7 @@ fn is_taken(home: &Utf8Path, mut taking: Child, rest: &[u8]) -> bool {
 /// If `up` is killed during a transfer, the partial image must not count as complete.
 #[test]
 fn an_image_is_installed_atomically() {
-    let scratch = tempfile::tempdir().unwrap();
-    let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+    let scratch: &Utf8Path = &TempDir::new();
     let image = scratch.join("store/image");
     fs::create_dir_all(image.join("bin")).unwrap();
     fs::write(image.join("bin/sh"), file()).unwrap();
@@ -79,8 +78,7 @@ fn an_image_is_installed_atomically() {
 /// `up --renew` needs to know the image of a node on a server.
 #[test]
 fn a_node_reports_its_image() {
-    let scratch = tempfile::tempdir().unwrap();
-    let home = Utf8Path::from_path(scratch.path()).unwrap();
+    let home: &Utf8Path = &TempDir::new();
     // Pretend that the server's settings are already saved.
     for name in ["sysctl", "tables", "chains"] {
         fs::write(home.join(name), "").unwrap();
@@ -90,9 +88,7 @@ fn a_node_reports_its_image() {
         let own =
             r#"systemctl() { :; }; sync() { :; }; mv() { [ "$1" = unit ] || command mv "$@"; }"#;
         let script = format!("home={home}; node={home}/node; {own}; {function}");
-        let mut shell = Command::new("sh");
-        shell.args(["-c", SCRIPT, "sh", "eval", &script]);
-        shell
+        eval(SCRIPT, &script)
     };
     let boot = Boot::Container {
         root: "/store/root".into(),
@@ -127,9 +123,7 @@ fn calls(home: &Utf8Path, functions: &str) -> String {
         "home={home} node={home}/node kubernetes={home}/kubernetes unit=nobodys.service
         systemctl() {{ echo \"$@\"; }}; clear_groups() {{ :; }}; rmdir() {{ :; }}; {functions}"
     );
-    let mut shell = Command::new("sh");
-    let output = shell.args(["-c", SCRIPT, "sh", "eval", &within]).output();
-    let output = output.unwrap();
+    let output = eval(SCRIPT, &within).output().unwrap();
     assert!(output.status.success(), "{functions}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -137,8 +131,8 @@ fn calls(home: &Utf8Path, functions: &str) -> String {
 /// A sweep must also remove set-aside disks, or the server would still count as another cluster's.
 #[test]
 fn a_sweep_removes_set_aside_disks() {
-    let scratch = tempfile::tempdir().unwrap();
-    let home = Utf8Path::from_path(scratch.path()).unwrap().join("home");
+    let scratch = TempDir::new();
+    let home = scratch.join("home");
     fs::create_dir_all(home.join("set-aside-20270101T000000")).unwrap();
     fs::write(home.join("owner"), "other/m1\n").unwrap();
     calls(&home, "remove");
@@ -153,8 +147,7 @@ fn a_sweep_removes_set_aside_disks() {
 /// A receiver outlives a killed `up`, and would write into the directory that `down` removes.
 #[test]
 fn a_sweep_ends_a_receiver() {
-    let scratch = tempfile::tempdir().unwrap();
-    let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+    let scratch: &Utf8Path = &TempDir::new();
     let (image, home) = (scratch.join("image"), scratch.join("home"));
     fs::create_dir(&image).unwrap();
     fs::write(image.join("file"), file()).unwrap();
@@ -178,8 +171,7 @@ fn a_sweep_ends_a_receiver() {
 /// An interrupted certificate renewal may have removed `kubelet.conf`. The server is still a node then.
 #[test]
 fn an_adopted_server_is_a_node_until_it_is_reset() {
-    let scratch = tempfile::tempdir().unwrap();
-    let home = Utf8Path::from_path(scratch.path()).unwrap();
+    let home: &Utf8Path = &TempDir::new();
     fs::create_dir_all(home.join("kubernetes/pki")).unwrap();
     for left in ["kubernetes/kubelet.conf", "kubernetes/pki/ca.crt"] {
         fs::write(home.join(left), "").unwrap();
@@ -216,8 +208,7 @@ fn an_unkillable_node_times_out() {
 /// The `br_netfilter` that a node loaded must not keep sending the server's VM traffic through its firewall.
 #[test]
 fn bridges_are_not_filtered_after_a_node_if_they_were_not_before() {
-    let scratch = tempfile::tempdir().unwrap();
-    let home = Utf8Path::from_path(scratch.path()).unwrap();
+    let home: &Utf8Path = &TempDir::new();
     let life = "net=$home/net; filters=$net/bridge/bridge-nf-call-iptables
         mkdir -p $net/ipv4; echo 0 >$net/ipv4/ip_forward; settings >$home/sysctl
         mkdir $net/bridge; echo 1 >$filters; restore_settings >/dev/null; cat $filters";
