@@ -45,9 +45,9 @@ const CGROUP: &str = "cgroup2fs";
 const MIN_FREE_MIB: u64 = 10 << 10;
 
 /// Returns the problems of each server, and those between servers. A healthy server gets one finding.
-pub fn examine(seen: &Seen) -> Vec<Finding> {
-    let machines = &seen.machines;
-    let mut findings = closed(seen);
+pub fn examine(servers: &Seen) -> Vec<Finding> {
+    let machines = &servers.machines;
+    let mut findings = closed(servers);
     for machine in machines {
         let mut problems = platform::for_host(machine, None);
         problems.extend(system(machine));
@@ -69,9 +69,9 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
     findings
 }
 
-fn closed(seen: &Seen) -> Vec<Finding> {
-    let closed = seen.closed.iter().map(|(host, said)| {
-        let what = format!("cannot check the server: {said}");
+fn closed(servers: &Seen) -> Vec<Finding> {
+    let closed = servers.closed.iter().map(|(host, reason)| {
+        let what = format!("cannot check the server: {reason}");
         finding(&**host, missing(what, LOG_IN))
     });
     closed.collect()
@@ -326,8 +326,8 @@ fn duplicate_identities(machines: &[Machine]) -> Vec<Finding> {
         }
         hosts.retain(|value, hosts| !value.is_empty() && hosts.len() > 1);
         for (value, hosts) in hosts {
-            let told = format!("{} have the same {what}, {value}", hosts.join(" and "));
-            findings.push(finding("all", missing(told, remedy)));
+            let problem = format!("{} have the same {what}, {value}", hosts.join(" and "));
+            findings.push(finding("all", missing(problem, remedy)));
         }
     };
     alike(

@@ -181,9 +181,10 @@ mod tests {
             Fault::Outside(_) => None,
         });
         let scripts = within.map(|(fault, what)| {
-            let does = inject(what, reach, "1800s").replace(&revert_timer("1800s"), "SWITCH\n");
-            let (name, seen) = (fault.name(), what.definition().measure(reach));
-            format!("=== {name}\n{does}--- is seen by\n{seen}\n")
+            let injection =
+                inject(what, reach, "1800s").replace(&revert_timer("1800s"), "SWITCH\n");
+            let (name, measurement) = (fault.name(), what.definition().measure(reach));
+            format!("=== {name}\n{injection}--- is seen by\n{measurement}\n")
         });
         scripts.collect()
     }

@@ -161,10 +161,10 @@ pub(crate) fn freeze(domain: &str) -> io::Result<bool> {
 
 /// Whether [`freeze`] has suspended a container.
 pub(crate) fn is_frozen(domain: &str) -> bool {
-    let asked = |group: Utf8PathBuf| fs::read_to_string(group.join("cgroup.freeze")).ok();
+    let requested = |group: Utf8PathBuf| fs::read_to_string(group.join("cgroup.freeze")).ok();
     unified(domain)
-        .and_then(asked)
-        .is_some_and(|asked| asked.trim() == "1")
+        .and_then(requested)
+        .is_some_and(|requested| requested.trim() == "1")
 }
 
 /// Thaws these cgroups. On cgroup v1 a frozen process does not even die of SIGKILL, so descendants are thawed too: runc
@@ -236,9 +236,9 @@ fn tree(top: &Utf8PathBuf) -> Vec<Utf8PathBuf> {
 mod tests {
     use super::*;
 
-    /// An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
+    /// FOREIGN. An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
     #[test]
-    fn case_foreign_what_lives_under_a_lab_s_name_is_seen_to_live() {
+    fn a_cgroup_with_a_lab_s_name_is_judged_by_its_processes() {
         let scratch = tempfile::tempdir().unwrap();
         let top = Utf8PathBuf::from_path_buf(scratch.path().join("demo-db")).unwrap();
         assert!(belongs(&top, &"demo".parse().unwrap()));

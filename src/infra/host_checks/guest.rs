@@ -232,13 +232,15 @@ fn verdict(output: &Output) -> Result<(), String> {
         .lines()
         .map(str::trim)
         .find(|line| !line.is_empty());
-    let said = complaint.map(str::to_owned).or_else(|| last(&console));
+    let cause = complaint.map(str::to_owned).or_else(|| last(&console));
     // A timeout shows as SIGKILL, or as a shell's status for it.
     let late = output.status.signal() == Some(9) || output.status.code() == Some(137);
-    Err(match (said, late) {
-        (Some(said), true) => format!("timed out after {BOOT_TIMEOUT} s; its output was `{said}`"),
+    Err(match (cause, late) {
+        (Some(cause), true) => {
+            format!("timed out after {BOOT_TIMEOUT} s; its output was `{cause}`")
+        }
         (None, true) => format!("no output within {BOOT_TIMEOUT} s"),
-        (Some(said), false) => format!("its output was `{said}`"),
+        (Some(cause), false) => format!("its output was `{cause}`"),
         (None, false) => "it reset without any output".to_owned(),
     })
 }

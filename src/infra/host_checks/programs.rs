@@ -62,19 +62,19 @@ pub(super) fn libvirt_driver_finding(name: &str, package: &str) -> Finding {
 }
 
 pub(super) fn go() -> Finding {
-    let mend = "apt-get install golang-go";
-    let said = Command::new("go").arg("version").output();
-    let said = said.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    let state = match said {
+    let remedy = "apt-get install golang-go";
+    let printed = Command::new("go").arg("version").output();
+    let printed = printed.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    let state = match printed {
         Ok(text) if program::go_version(&text).is_some_and(|version| version >= GO) => fine(text),
         Ok(text) => doubtful(
             format!(
                 "{text}: building images needs Go {}.{} or later",
                 GO.0, GO.1
             ),
-            mend,
+            remedy,
         ),
-        Err(_) => doubtful("`go` is not installed; building images needs it", mend),
+        Err(_) => doubtful("`go` is not installed; building images needs it", remedy),
     };
     finding("go", state)
 }

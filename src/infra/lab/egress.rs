@@ -130,11 +130,11 @@ fn run(holder: Holder, script: &str, arguments: &[String]) -> Result<(), LabErro
         .stdin(Stdio::null())
         .output()
         .map_err(missing("nsenter", "util-linux"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     match output.status.success() {
         true => Ok(()),
         false => Err(LabError::Egress {
-            said: format!("{} ({})", said.trim(), output.status),
+            said: format!("{} ({})", stderr.trim(), output.status),
         }),
     }
 }

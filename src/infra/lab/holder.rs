@@ -304,8 +304,9 @@ mod tests {
     use crate::testing::{Process, TempDir, eventually};
     use std::os::unix::process::CommandExt as _;
 
+    /// ROOT-MARK.
     #[test]
-    fn case_root_mark() {
+    fn only_root_s_mark_is_trusted() {
         let own = || Some("user:[1]".to_owned());
         let ours = Some("user:[1]");
         assert!(is_trusted_mark(&[0; 4], own(), ours));
@@ -362,9 +363,9 @@ mod tests {
         assert!(!marked(root).contains(&child.id()));
     }
 
-    /// Tests as much as the current user's privileges allow.
+    /// ROOT-MARK. Tests as much as the current user's privileges allow.
     #[test]
-    fn case_root_mark_of_another_user_is_not_seen() {
+    fn another_user_s_mark_is_ignored() {
         let root = Utf8Path::new("/nowhere/case-root-mark");
         let marked_by = |user: Option<u32>| {
             let mut command = Command::new("sleep");

@@ -344,8 +344,9 @@ pub(super) mod tests {
         (LabId::placeholder(), connection)
     }
 
+    /// SECRETS.
     #[test]
-    fn case_secrets_a_damaged_registration_is_an_error_but_keeps_nobody_from_going() {
+    fn a_damaged_registration_is_an_error_but_keeps_nobody_from_going() {
         let directory = &TempDir::new();
         let host = host(directory);
         let [one, other] =

@@ -159,11 +159,11 @@ mod tests {
         let path = directory.join("lock");
         let lock = Lock::take(&path, Duration::ZERO).unwrap();
         let error = Lock::take(&path, Duration::from_millis(20)).unwrap_err();
-        let (said, id) = (error.to_string(), std::process::id());
-        assert!(said.starts_with(&format!("held by process {id} (")));
+        let (message, id) = (error.to_string(), std::process::id());
+        assert!(message.starts_with(&format!("held by process {id} (")));
         assert!(
-            said.contains(") since 20") && said.ends_with(" UTC"),
-            "{said}"
+            message.contains(") since 20") && message.ends_with(" UTC"),
+            "{message}"
         );
         lock.remove().unwrap();
         assert!(!path.exists());

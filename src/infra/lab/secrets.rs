@@ -76,8 +76,9 @@ mod tests {
     use super::*;
     use crate::lab::fixture::scratch;
 
+    /// SECRETS.
     #[test]
-    fn case_secrets_damaged_ones_are_an_error_and_stay_as_they_are() {
+    fn damaged_secrets_are_an_error_and_stay_as_they_are() {
         let (_scratch, paths) = scratch();
         let nodes: Vec<NodeName> = vec!["m1".parse().unwrap()];
         Secrets::ensure(&paths, nodes.iter()).unwrap();

@@ -257,9 +257,9 @@ fn run(program: &str, arguments: &[&str], path: &Utf8Path) -> Result<(), LabErro
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let said = said.lines().last().unwrap_or_default().to_owned();
-    Err(LabError::io("copying to", path)(io::Error::other(said)))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let stderr = stderr.lines().last().unwrap_or_default().to_owned();
+    Err(LabError::io("copying to", path)(io::Error::other(stderr)))
 }
 
 #[cfg(test)]

@@ -209,8 +209,8 @@ impl Command {
                     Some(frame) => for_login_shell(&frame.wrap(&line)),
                     None => line,
                 };
-                let said = (&mut got, self.most);
-                match timeout_at(end, exchange(&mut read, &write, line, self.stdin, said)).await {
+                let sink = (&mut got, self.most);
+                match timeout_at(end, exchange(&mut read, &write, line, self.stdin, sink)).await {
                     Ok(None) => match got.status(frame.is_some()) {
                         Ok(status) => return Ok(got.output.into_output(status)),
                         Err(failure) => failure,

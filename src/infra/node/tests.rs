@@ -141,8 +141,8 @@ async fn a_script_has_status_and_both_streams() {
 #[tokio::test]
 async fn a_command_has_none_of_the_login_s_variables() {
     let m = machine().await;
-    let said = m.node.command(["env"]).run().await.unwrap();
-    let names = said.lines().map(|line| line.split_once('=').unwrap().0);
+    let stdout = m.node.command(["env"]).run().await.unwrap();
+    let names = stdout.lines().map(|line| line.split_once('=').unwrap().0);
     assert_eq!(
         Vec::from_iter(names),
         [

@@ -18,8 +18,8 @@ const UNDO: &str = "rm /etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip
 /// Repairs all servers concurrently, and reports each change with the command that undoes it. `config` is as for
 /// [`look`](super::look()). Returns whether anything was attempted. A failure is only a warning, because the next check
 /// reports the problem again.
-pub async fn fix(seen: &Seen, config: Option<&Utf8Path>, events: &Events) -> bool {
-    let lacking = seen.machines.iter().filter(|machine| !machine.forwards);
+pub async fn fix(servers: &Seen, config: Option<&Utf8Path>, events: &Events) -> bool {
+    let lacking = servers.machines.iter().filter(|machine| !machine.forwards);
     let each = lacking.map(async |machine| {
         let host = &machine.host;
         match run(host, config, FORWARD).await {

@@ -33,7 +33,11 @@ pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
     let servers = hosts.filter_map(|node| node.machine.as_ref());
     let each = servers.map(async |server| {
         let states = match run(&server.login, None, &script).await {
-            Ok(said) => Inspected { said: &said, plan }.states(),
+            Ok(facts) => Inspected {
+                facts: &facts,
+                plan,
+            }
+            .states(),
             Err(LookError::Refused { .. }) if super::lets_in(server).await.is_err() => Vec::new(),
             Err(error) => vec![missing(
                 format!(
@@ -51,13 +55,13 @@ pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
 
 /// A server's facts, as `inspect.sh` prints them.
 struct Inspected<'a> {
-    said: &'a str,
+    facts: &'a str,
     plan: &'a Plan,
 }
 
 impl Inspected<'_> {
     fn value(&self, key: &str) -> Option<String> {
-        values(self.said, key).into_iter().next()
+        values(self.facts, key).into_iter().next()
     }
 
     fn family(&self) -> &'static Family {
@@ -107,7 +111,7 @@ impl Inspected<'_> {
     }
 
     fn programs(&self) -> Option<State> {
-        let mut lacking = values(self.said, "missing");
+        let mut lacking = values(self.facts, "missing");
         // Only kubeadm 1.31 insists on it.
         lacking.retain(|name| name != "iptables" || self.plan.kubernetes.minor < 32);
         let packages: Vec<_> = lacking
@@ -152,7 +156,7 @@ impl Inspected<'_> {
             return Vec::new();
         };
         let remove = "remove it, and regent installs its own";
-        let problems = values(self.said, "containerd-problem");
+        let problems = values(self.facts, "containerd-problem");
         if problems.iter().any(|problem| problem == "unit") {
             return vec![missing(
                 "the server's containerd is incomplete: it needs containerd and ctr on the PATH, and a containerd.service that is not masked",
@@ -234,7 +238,7 @@ impl Inspected<'_> {
 
     /// containerd uses the first CNI configuration by name.
     fn pod_network(&self) -> Option<State> {
-        let file = values(self.said, "cni-config").into_iter().min()?;
+        let file = values(self.facts, "cni-config").into_iter().min()?;
         let what = format!("containerd would connect pods to the network of {file}");
         let remedy = "move that file out of its directory";
         match self.plan.network.cni.is_bridge() {

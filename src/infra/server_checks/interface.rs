@@ -58,17 +58,17 @@ pub(super) async fn choose<'a>(
     if machines.len() < 2 || networks.len() < 2 {
         return networks.pop().filter(|all| all.len() > 1);
     }
-    let asked = sessions.iter_mut().enumerate().map(async |(own, session)| {
+    let probes = sessions.iter_mut().enumerate().map(async |(own, session)| {
         let all = networks.iter().flat_map(|all| all.iter().enumerate());
         let peers = all.filter(|(place, _)| *place != own);
         let peers: Vec<_> = peers
             .map(|(_, one)| one.address.addr().to_string())
             .collect();
         // A server that fails here also fails the main check, which reports it.
-        let said = session.run(&SILENT_PEERS.with(peers)).await;
-        said.unwrap_or_default()
+        let output = session.run(&SILENT_PEERS.with(peers)).await;
+        output.unwrap_or_default()
     });
-    let silent = join_all(asked).await.concat();
+    let silent = join_all(probes).await.concat();
     best(networks, &silent)
 }
 
@@ -90,7 +90,7 @@ mod tests {
             "docker0 172.17.0.1/16\nout 203.0.113.1/24\nvpn 10.8.0.1/24\nin 10.0.0.1/24",
             "eth0 10.0.0.2/24\ndocker0 172.17.0.1/16\neth1 203.0.113.2/24",
         ]
-        .map(|said| said.lines().filter_map(Interface::read).collect());
+        .map(|output| output.lines().filter_map(Interface::read).collect());
         let taken = |silent| {
             let all = best(shared(&machines), silent).unwrap();
             format!("{} {}", all[0].name, all[1].name)

@@ -98,8 +98,8 @@ pub async fn look(
 ) -> Result<Seen, LookError> {
     let listed = hosts.iter().map(async |host| {
         let mut session = SshSession::begin(host, config)?;
-        let said = session.run(&interface::LIST.plain()).await?;
-        Ok((host, (interfaces(host, &said, named)?, session)))
+        let output = session.run(&interface::LIST.plain()).await?;
+        Ok((host, (interfaces(host, &output, named)?, session)))
     });
     let mut closed = Vec::new();
     let listed = split_failures(join_all(listed).await, &mut closed)?;
@@ -108,26 +108,26 @@ pub async fn look(
         Some(_) => has.iter().map(|has| has.first()).collect(),
         None => interface::choose(&has, &mut sessions).await,
     };
-    let told = chosen.into_iter().flatten();
-    let mut told = told.map(|own| format!("own={}", own.address.addr()));
+    let variables = chosen.into_iter().flatten();
+    let mut variables = variables.map(|own| format!("own={}", own.address.addr()));
     let looks = hosts.into_iter().zip(sessions);
-    let looks = looks.map(|(host, session)| (host, session, told.next().unwrap_or_default()));
+    let looks = looks.map(|(host, session)| (host, session, variables.next().unwrap_or_default()));
     check_all(looks.collect(), &[], closed, ApiRoute::Never, API_PORT).await
 }
 
 /// Parses a server's interfaces, keeping only the `named` one if given.
 fn interfaces(
     host: &Destination,
-    said: &str,
+    output: &str,
     named: Option<&str>,
 ) -> Result<Vec<Interface>, LookError> {
-    let mut has: Vec<_> = said.lines().filter_map(Interface::read).collect();
+    let mut has: Vec<_> = output.lines().filter_map(Interface::read).collect();
     has.retain(|one| named.is_none_or(|name| one.name == name));
     match named {
         Some(name) if has.is_empty() => Err(LookError::NoInterface {
             host: host.to_string(),
             name: name.to_owned(),
-            has: said.trim().replace('\n', ", "),
+            has: output.trim().replace('\n', ", "),
         }),
         _ => Ok(has),
     }
@@ -178,11 +178,11 @@ pub async fn look_at_nodes_with(
     let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
     let machines = nodes.iter().filter_map(|node| {
         let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
-        let told = format!("own={} etcd={etcd} pulls=false {places}", machine.address);
+        let variables = format!("own={} etcd={etcd} pulls=false {places}", machine.address);
         let session = SshSession::begin(&machine.login, None);
-        Some(session.map(|session| (&machine.login, session, told)))
+        Some(session.map(|session| (&machine.login, session, variables)))
     });
-    let asked = jump.map_or(ApiRoute::Direct, ApiRoute::Through);
+    let route = jump.map_or(ApiRoute::Direct, ApiRoute::Through);
     let members: Vec<_> = members
         .iter()
         .map(|node| node.address.to_string())
@@ -191,7 +191,7 @@ pub async fn look_at_nodes_with(
         machines.collect::<Result<_, _>>()?,
         &members,
         Vec::new(),
-        asked,
+        route,
         layout.api_port,
     )
     .await
@@ -203,8 +203,8 @@ pub async fn look_at_nodes_with(
 /// When the login fails.
 pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
     let ask = format!("address={address}\n{TAKEN}");
-    let said = run(host, None, &ask).await?;
-    Ok(said.contains(&address.to_string()))
+    let output = run(host, None, &ask).await?;
+    Ok(output.contains(&address.to_string()))
 }
 
 /// Checks each server, after setting a line of shell variables.
@@ -212,14 +212,16 @@ async fn check_all(
     looks: Vec<(&Destination, SshSession, String)>,
     members: &[String],
     mut closed: Vec<(String, String)>,
-    asked: ApiRoute,
+    route: ApiRoute,
     api_port: u16,
 ) -> Result<Seen, LookError> {
-    let looks = looks.into_iter().map(async |(host, mut session, told)| {
-        let begun = Timestamp::now();
-        let said = session.run(&format!("{told}\n{LOOK}")).await?;
-        Ok((read(host, &said, (begun, Timestamp::now())), session))
-    });
+    let looks = looks
+        .into_iter()
+        .map(async |(host, mut session, variables)| {
+            let begun = Timestamp::now();
+            let output = session.run(&format!("{variables}\n{LOOK}")).await?;
+            Ok((read(host, &output, (begun, Timestamp::now())), session))
+        });
     let looked = split_failures(join_all(looks).await, &mut closed)?;
     let (mut machines, mut sessions): (Vec<_>, Vec<_>) = looked.into_iter().unzip();
     let open: BTreeSet<_> = machines.iter().flat_map(|one| one.open.clone()).collect();
@@ -243,7 +245,7 @@ async fn check_all(
         }
     }));
     let reached = async {
-        match asked {
+        match route {
             ApiRoute::Never => Ok(vec![true; machines.len()]),
             ApiRoute::Direct => {
                 Ok(join_all(machines.iter().map(|it| is_reached(it, api_port))).await)
@@ -255,10 +257,10 @@ async fn check_all(
     // Stop the listeners everywhere: they may have started after they were checked.
     join_all(sessions.iter_mut().map(|session| session.run(CLOSE))).await;
     join_all(sessions.into_iter().map(SshSession::end)).await;
-    for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
+    for (machine, (output, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;
-        match said {
-            Ok(said) => (machine.lost, machine.unpinged) = out_of_reach(&said, &open, members),
+        match output {
+            Ok(output) => (machine.lost, machine.unpinged) = out_of_reach(&output, &open, members),
             Err(error) => closed.push(error.refusal()?),
         }
     }
@@ -266,16 +268,16 @@ async fn check_all(
 }
 
 /// Returns the value of every `key=` line.
-pub(super) fn values(said: &str, key: &str) -> Vec<String> {
-    let values = said
+pub(super) fn values(output: &str, key: &str) -> Vec<String> {
+    let values = output
         .lines()
         .filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     values.map(str::to_owned).collect()
 }
 
 /// Parses a server's facts. `begun` and `ended` bracket the check, by this host's clock.
-fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
-    let all = |key: &str| values(said, key);
+fn read(host: &Destination, output: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
+    let all = |key: &str| values(output, key);
     let text = |key: &str| all(key).into_iter().next().unwrap_or_default();
     let number = |key: &str| text(key).parse().unwrap_or(0);
     let seconds = |moment: Timestamp| moment.as_duration().as_secs_f64();
@@ -331,11 +333,11 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
 /// Returns the peers that a server could not reach, and those that answered no ping. A completely silent member may be
 /// dead, which does not block a join.
 fn out_of_reach(
-    said: &str,
+    output: &str,
     open: &BTreeSet<String>,
     members: &[String],
 ) -> (Vec<Peer>, Vec<String>) {
-    let (mut lost, mut unpinged) = (unreached(said, open), values(said, "unpinged"));
+    let (mut lost, mut unpinged) = (unreached(output, open), values(output, "unpinged"));
     let is_dead = |peer: &mut Peer| {
         members.contains(&peer.address)
             && unpinged.contains(&peer.address)
@@ -352,9 +354,9 @@ fn out_of_reach(
 
 /// Returns the peers that a server could not reach. A refused connection is fine, unless the port is among the `open`
 /// ones.
-fn unreached(said: &str, open: &BTreeSet<String>) -> Vec<Peer> {
+fn unreached(output: &str, open: &BTreeSet<String>) -> Vec<Peer> {
     let mut peers: Vec<Peer> = Vec::new();
-    let mut lines: Vec<_> = said
+    let mut lines: Vec<_> = output
         .lines()
         .filter_map(|line| line.split_once('='))
         .filter(|(what, value)| match *what {

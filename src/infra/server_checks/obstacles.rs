@@ -14,7 +14,7 @@ const IMAGES_MIB: u64 = 4 << 10;
 
 /// Returns the errors and warnings for running a regent node on each server. Such a node brings its own Kubernetes,
 /// settings and name.
-pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
+pub fn obstacles(servers: &Seen, plan: &Plan) -> Vec<Finding> {
     let of = |machine: &Machine| {
         let is_here = |address: &MachineAddress| address.address.to_string() == machine.address;
         let mut nodes = plan.nodes.iter();
@@ -41,7 +41,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         problems.extend(disk_space(machine));
         problems.extend(leftovers(&relevant));
         problems.extend(clock(machine));
-        problems.extend(network(&relevant, &seen.machines));
+        problems.extend(network(&relevant, &servers.machines));
         problems.extend(for_nodes(&relevant, plan.layout.api_port));
         problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
         problems
@@ -51,8 +51,8 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
             .map(|state| finding(machine.host.to_string(), state));
         named.collect::<Vec<_>>()
     };
-    let machines = seen.machines.iter().flat_map(of);
-    closed(seen).into_iter().chain(machines).collect()
+    let machines = servers.machines.iter().flat_map(of);
+    closed(servers).into_iter().chain(machines).collect()
 }
 
 /// Returns a server's unreachable peers, limited to the ports that its node will use.
@@ -63,12 +63,12 @@ fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
         let Some(other) = nodes.find(|other| other.address.to_string() == peer.address) else {
             continue;
         };
-        let asked: Vec<_> = plan
+        let needed: Vec<_> = plan
             .ports_between(node, other)
             .iter()
             .map(u16::to_string)
             .collect();
-        peer.ports.retain(|port| asked.contains(port));
+        peer.ports.retain(|port| needed.contains(port));
     }
     lost
 }

@@ -34,17 +34,17 @@ pub(super) async fn are_reached(
     machines: &[Machine],
     api_port: u16,
 ) -> Result<Vec<bool>, LookError> {
-    let asked = |machine: &Machine| -> Vec<SocketAddrV4> {
+    let listeners = |machine: &Machine| -> Vec<SocketAddrV4> {
         // `192.0.2.11 6443`
         let open = machine.open.iter().map(|open| open.replace(' ', ":"));
         let open = open.filter_map(|open| open.parse().ok());
         open.filter(|to: &SocketAddrV4| [ETCD_PORT, api_port].contains(&to.port()))
             .collect()
     };
-    let all: Vec<_> = machines.iter().flat_map(asked).collect();
+    let all: Vec<_> = machines.iter().flat_map(listeners).collect();
     let heard = tokio::task::spawn_blocking(move || lab::heard(jump, &all, ANSWER));
     let heard = heard.await.map_err(std::io::Error::other)??;
-    let is_heard = |machine| asked(machine).iter().all(|to| heard.contains(to));
+    let is_heard = |machine| listeners(machine).iter().all(|to| heard.contains(to));
     Ok(machines.iter().map(is_heard).collect())
 }
 

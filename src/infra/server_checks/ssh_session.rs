@@ -104,9 +104,9 @@ pub async fn run(
     script: &str,
 ) -> Result<String, LookError> {
     let mut session = SshSession::begin(host, config)?;
-    let said = session.run(script).await?;
+    let stdout = session.run(script).await?;
     session.end().await;
-    Ok(said)
+    Ok(stdout)
 }
 
 #[cfg(test)]
@@ -119,8 +119,8 @@ mod tests {
         let mut session = SshSession::new(Shell::local(&Login::to(&host, None)), &host);
         let shell = session.run("echo $$").await.unwrap();
         // A script cannot end the shell, read the next script, or leave variables behind.
-        let said = session.run("left=1; cat; printf a; exit 0").await;
-        assert_eq!(said.unwrap(), "a");
+        let stdout = session.run("left=1; cat; printf a; exit 0").await;
+        assert_eq!(stdout.unwrap(), "a");
         assert_eq!(session.run("echo $$$left").await.unwrap(), shell);
         let failed = session
             .run("set -e; echo first >&2; echo why >&2; false; true")

@@ -45,15 +45,15 @@ pub(super) fn machine(place: u8) -> Machine {
     }
 }
 
-pub(super) fn seen(machines: Vec<Machine>) -> Seen {
+pub(super) fn servers(machines: Vec<Machine>) -> Seen {
     Seen {
         machines,
         closed: Vec::new(),
     }
 }
 
-pub(super) fn told(findings: Vec<Finding>) -> Vec<String> {
-    let told = findings
+pub(super) fn messages(findings: Vec<Finding>) -> Vec<String> {
+    let messages = findings
         .into_iter()
         .map(|Finding { subject, state }| match state {
             State::Fine { what } => format!("{subject} is fine: {what}"),
@@ -61,7 +61,7 @@ pub(super) fn told(findings: Vec<Finding>) -> Vec<String> {
                 format!("{subject}: {what}; {mend}")
             }
         });
-    told.collect()
+    messages.collect()
 }
 
 fn load(text: &str) -> ClusterSpec {
@@ -85,7 +85,7 @@ fn errors_and_warnings_for_regent_s_nodes_are_reported() {
     let spoilt = |place: usize, spoil: Spoil, plan: &Plan| {
         let mut machines = vec![machine(1), machine(2)];
         spoil(&mut machines[place]);
-        told(obstacles(&seen(machines), plan))
+        messages(obstacles(&servers(machines), plan))
     };
     let plan = plan();
     let of_kubeadm: [Spoil; 5] = [
@@ -115,10 +115,10 @@ fn errors_and_warnings_for_regent_s_nodes_are_reported() {
         (|m| m.outdated = true, "has been up for 2 days"),
     ];
     for (spoil, word) in wrong {
-        let told = spoilt(1, spoil, &plan);
+        let messages = spoilt(1, spoil, &plan);
         assert!(
-            matches!(&*told, [only] if only.starts_with("root@10.0.0.2: ") && only.contains(word)),
-            "{word}: {told:?}"
+            matches!(&*messages, [only] if only.starts_with("root@10.0.0.2: ") && only.contains(word)),
+            "{word}: {messages:?}"
         );
     }
     // A worker may be small and slow.
@@ -145,23 +145,23 @@ fn a_firewall_may_close_unused_ports() {
         };
         let mut machines = vec![machine(1), machine(2)];
         machines[usize::from(place) - 1].lost = vec![peer];
-        told(obstacles(&seen(machines), &plan()))
+        messages(obstacles(&servers(machines), &plan()))
     };
     assert_eq!(lost(2, &["2379", "2380", "10250"]), [""; 0]);
     assert_eq!(lost(1, &["2379", "2380", "6443"]), [""; 0]);
     for (place, port) in [(2, "6443"), (1, "10250")] {
-        let told = lost(place, &["2379", port]);
+        let messages = lost(place, &["2379", port]);
         let wanted = format!("root@10.0.0.{} on port {port};", 3 - place);
         assert!(
-            matches!(&*told, [only] if only.contains(&wanted)),
-            "{told:?}"
+            matches!(&*messages, [only] if only.contains(&wanted)),
+            "{messages:?}"
         );
     }
     // Nor does regent ask a worker for etcd or the API.
     let reached = |place: u8| {
         let mut machines = vec![machine(1), machine(2)];
         machines[usize::from(place) - 1].reached = false;
-        told(obstacles(&seen(machines), &plan()))
+        messages(obstacles(&servers(machines), &plan()))
     };
     assert_eq!(reached(2), [""; 0]);
     assert!(matches!(&*reached(1), [only] if only.contains("cannot reach 10.0.0.1")));
@@ -170,23 +170,23 @@ fn a_firewall_may_close_unused_ports() {
 /// A failed login is one finding among those of the other servers.
 #[test]
 fn a_failed_login_does_not_stop_other_checks() {
-    let seen = Seen {
+    let servers = Seen {
         machines: vec![machine(1)],
         closed: vec![("root@10.0.0.2".to_owned(), "Permission denied".to_owned())],
     };
-    let examined = told(examine(&seen));
+    let examined = messages(examine(&servers));
     assert_eq!(examined.len(), 2, "{examined:?}");
     let closed = "root@10.0.0.2: cannot check the server: Permission denied";
     assert!(examined[0].starts_with(closed), "{examined:?}");
-    assert_eq!(told(obstacles(&seen, &plan())), examined[..1]);
+    assert_eq!(messages(obstacles(&servers, &plan())), examined[..1]);
 }
 
 #[test]
 fn each_problem_is_reported_with_its_remedy() {
     let pair = || vec![machine(1), machine(2)];
-    let told = |machines| told(examine(&seen(machines)));
+    let messages = |machines| messages(examine(&servers(machines)));
     let fine = "root@10.0.0.1 is fine: debian 13, 2 CPUs, 2048 MiB, 10.0.0.1, up for 2 days, disk sync latency 1.2 ms";
-    assert_eq!(told(pair())[0], fine);
+    assert_eq!(messages(pair())[0], fine);
     type Spoil = fn(&mut Machine);
     let wrong: [(Spoil, &str); 21] = [
         (
@@ -241,10 +241,10 @@ fn each_problem_is_reported_with_its_remedy() {
     for (spoil, word) in wrong {
         let mut machines = pair();
         spoil(&mut machines[0]);
-        let told = told(machines);
+        let messages = messages(machines);
         assert!(
-            told.iter().any(|line| line.contains(word)),
-            "{word}: {told:?}"
+            messages.iter().any(|line| line.contains(word)),
+            "{word}: {messages:?}"
         );
     }
 }
@@ -253,7 +253,7 @@ fn each_problem_is_reported_with_its_remedy() {
 fn forwarding_that_up_enables_is_only_a_warning() {
     let mut machines = vec![machine(1)];
     machines[0].forwards = false;
-    let findings = examine(&seen(machines));
+    let findings = examine(&servers(machines));
     let states: Vec<_> = findings.iter().map(|it| &it.state).collect();
     assert!(matches!(states[..], [State::Doubtful { .. }]), "{states:?}");
 }
@@ -324,9 +324,9 @@ fn an_older_kubernetes_gets_its_dns_budget() {
     }
 }
 
-/// Three tainted nodes and no workers could not run any pod.
+/// NO-WORKERS. Three tainted nodes and no workers could not run any pod.
 #[test]
-fn case_no_workers() {
+fn a_control_plane_without_workers_is_schedulable() {
     let machines: Vec<_> = (1..=4).map(machine).collect();
     let endpoint = "10.0.0.10".parse().unwrap();
     let spec = |machines: &[Machine]| load(&describe(machines, 3, endpoint).unwrap());
@@ -362,7 +362,7 @@ fn sets_that_crash_upstreams_kube_proxy_are_foreseen() {
         let (mut machines, mut plan) = (vec![machine(1), machine(2)], plan());
         machines[1].new_nft_sets = vec!["banned".to_owned()];
         (plan.kubernetes, plan.custom.kube_proxy) = (version.parse().unwrap(), mode);
-        let findings = obstacles(&seen(machines), &plan);
+        let findings = obstacles(&servers(machines), &plan);
         let is_refusal = findings
             .first()
             .map(|it| matches!(it.state, State::Missing { .. }));

@@ -115,8 +115,8 @@ mod tests {
             (295, 300, false),
             (296, 300, true),
         ] {
-            let seen = is_off(by, Duration::from_secs(wanted));
-            assert_eq!(seen, off, "{by} s of {wanted} s");
+            let found = is_off(by, Duration::from_secs(wanted));
+            assert_eq!(found, off, "{by} s of {wanted} s");
         }
     }
 }

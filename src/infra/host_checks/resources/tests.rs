@@ -3,9 +3,9 @@ use regent_testing::skipped;
 use super::*;
 use crate::host_checks::State;
 
-/// The check reports a directory that cannot hold an overlay, and leaves nothing behind.
+/// STATE-ON-OVERLAY. The check reports a directory that cannot hold an overlay, and leaves nothing behind.
 #[test]
-fn case_state_on_overlay() {
+fn a_state_directory_on_an_overlay_is_refused() {
     if skipped::without_root() {
         let state = overlay(Utf8Path::new("/proc")).state;
         assert!(matches!(state, State::Doubtful { .. }));

@@ -163,9 +163,13 @@ impl Lab {
     /// Records the labels and taints for the next Node of this name, such as those of a Node about to be deleted. An
     /// existing entry wins.
     #[doc(hidden)]
-    pub fn record_settings(&self, node: &NodeName, borne: LabelsAndTaints) -> Result<(), LabError> {
+    pub fn record_settings(
+        &self,
+        node: &NodeName,
+        settings: LabelsAndTaints,
+    ) -> Result<(), LabError> {
         self.change(|record| {
-            record.to_bear.entry(node.clone()).or_insert(borne);
+            record.to_bear.entry(node.clone()).or_insert(settings);
         })
     }
 

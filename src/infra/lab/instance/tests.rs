@@ -21,7 +21,7 @@ fn a_lab_is_lent_for_a_while() {
         std::os::unix::process::parent_id()
     );
     fs::write(paths.lock(), holder).unwrap();
-    let busy = |told: Result<Option<Lab>, LabError>| matches!(told, Err(LabError::Busy { .. }));
+    let busy = |result: Result<Option<Lab>, LabError>| matches!(result, Err(LabError::Busy { .. }));
     assert!(busy(Lab::hold(&paths)));
     let lent = lab.lend().unwrap();
     let borrowed = Lab::hold(&paths).unwrap().unwrap();
@@ -72,24 +72,25 @@ fn a_lab_that_is_lent_has_one_record() {
     Lab::hold(&paths).unwrap().unwrap();
 }
 
+/// SECRETS.
 #[test]
-fn case_secrets_a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
+fn a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     let (_scratch, paths) = scratch();
     // An `up` that was killed early can resume.
     check_complete(&paths, None, None).unwrap();
     private_directory(&paths.node(&"m1".parse().unwrap())).unwrap();
     let error = check_complete(&paths, None, None).unwrap_err();
-    let said = error.to_string();
-    assert!(said.contains(paths.record().as_str()), "{said}");
+    let message = error.to_string();
+    assert!(message.contains(paths.record().as_str()), "{message}");
     let record = Record::new(&paths, Connection::new(Driver::Lxc)).unwrap();
     let error = check_complete(&paths, Some(&record), None).unwrap_err();
-    let said = error.to_string();
-    assert!(said.contains(paths.secrets().as_str()), "{said}");
+    let message = error.to_string();
+    assert!(message.contains(paths.secrets().as_str()), "{message}");
 }
 
-/// The nodes may be on a remote host, with no trace in the lab's directory.
+/// SECRETS. The nodes may be on a remote host, with no trace in the lab's directory.
 #[test]
-fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
+fn what_is_lost_is_missed_without_a_node_in_sight() {
     let (_scratch, paths) = scratch();
     let missing = |record: Option<&Record>, secrets: Option<&Secrets>| {
         let checked = check_complete(&paths, record, secrets);
@@ -111,9 +112,9 @@ fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
     assert_eq!(missing(Some(&record), Some(&secrets)), None);
 }
 
-/// Secrets copied before w2 was added lack its key. A new key would lock regent out of w2.
+/// SECRETS. Secrets copied before w2 was added lack its key. A new key would lock regent out of w2.
 #[test]
-fn case_secrets_an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
+fn an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
     let (_scratch, paths) = scratch();
     let plan = planned(|_| {});
     let names = plan.nodes.iter().map(|node| &node.name);
@@ -122,9 +123,9 @@ fn case_secrets_an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
     let check = |record: &Record| enter::check_keys(&paths, Some(record), Some(&secrets));
     // A node that is still being added needs no key yet.
     check(&recorded(None, Some(&plan))).unwrap();
-    let said = check(&recorded(Some(&plan), None)).unwrap_err().to_string();
-    let named = said.contains(paths.secrets().as_str()) && said.contains("w2");
-    assert!(named, "{said}");
+    let message = check(&recorded(Some(&plan), None)).unwrap_err().to_string();
+    let named = message.contains(paths.secrets().as_str()) && message.contains("w2");
+    assert!(named, "{message}");
 }
 
 /// Rolling back an interrupted scale-up keeps the new node's server on record, but not an adopted server.
@@ -234,8 +235,9 @@ fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
     assert_eq!(roots, ["/store/old", "/store/new"]);
 }
 
+/// SECOND-UP.
 #[test]
-fn case_second_up() {
+fn only_the_lock_s_holder_changes_a_lab() {
     let (_scratch, paths) = scratch();
     assert!(Lab::hold(&paths).unwrap().is_none());
     kept(&paths, &planned(|_| {}));

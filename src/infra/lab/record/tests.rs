@@ -48,10 +48,10 @@ fn a_record_round_trips_and_has_a_unique_identifier() {
     assert_ne!(self::record(&paths).id, record.id);
 }
 
-/// A record that is truncated, has an unsupported format, or is the only missing file never counts as a missing
+/// SECRETS. A record that is truncated, has an unsupported format, or is the only missing file never counts as a missing
 /// lab.
 #[test]
-fn case_secrets_a_damaged_record_is_an_error_and_nothing_is_written() {
+fn a_damaged_record_is_an_error_and_nothing_is_written() {
     let (_directory, paths) = scratch();
     record(&paths).write(&paths).unwrap();
     let whole = std::fs::read_to_string(paths.record()).unwrap();
@@ -87,15 +87,15 @@ fn a_record_that_was_copied_is_another_lab_s() {
     let copy = LabPaths::new(state, &"demo-old".parse().unwrap());
     std::fs::create_dir_all(copy.root()).unwrap();
     std::fs::copy(paths.record(), copy.record()).unwrap();
-    let told = [
+    let results = [
         Record::read(&copy).map(drop),
         Record::identity(&copy).map(drop),
     ];
-    for error in told.map(Result::unwrap_err) {
+    for error in results.map(Result::unwrap_err) {
         assert!(matches!(error, LabError::OtherLab { .. }));
-        let said = error.to_string();
-        let named = said.contains(copy.record().as_str()) && said.contains("`demo`");
-        assert!(named, "{said}");
+        let message = error.to_string();
+        let named = message.contains(copy.record().as_str()) && message.contains("`demo`");
+        assert!(named, "{message}");
     }
 }
 

@@ -26,15 +26,16 @@ pub(crate) fn jump_host<'a>(
 ) -> Option<Login> {
     let logins = machines.into_iter().map(Login::from);
     // Start all `ssh -G` processes before waiting for any.
-    let asked: Vec<_> = logins
+    let children: Vec<_> = logins
         .filter_map(|login| Some((login.configuration().ok()?, login)))
         .collect();
-    let said = asked
+    let outputs: Vec<_> = children
         .into_iter()
-        .filter_map(|(asked, login)| Some((asked.wait_with_output().ok()?, login)));
-    let said: Vec<_> = said.collect();
-    said.iter()
-        .find_map(|(said, login)| login.jump(&String::from_utf8_lossy(&said.stdout)))
+        .filter_map(|(child, login)| Some((child.wait_with_output().ok()?, login)))
+        .collect();
+    outputs
+        .iter()
+        .find_map(|(output, login)| login.jump(&String::from_utf8_lossy(&output.stdout)))
 }
 
 /// A connection to a jump host. It runs no commands, which the host may forbid.
@@ -107,12 +108,12 @@ pub(crate) fn heard(
 ) -> Result<BTreeSet<SocketAddrV4>, RemoteError> {
     let tunnel = Tunnel::start(jump, Session::None, addresses, None, &std::env::temp_dir())?;
     Ok(std::thread::scope(|scope| {
-        let asked = tunnel.nodes.iter().map(|(address, socket)| {
+        let probes = tunnel.nodes.iter().map(|(address, socket)| {
             let answer = scope.spawn(move || read_first_byte(socket.as_std_path(), timeout));
             (*address, answer)
         });
-        let asked: Vec<_> = asked.collect();
-        let heard = asked
+        let probes: Vec<_> = probes.collect();
+        let heard = probes
             .into_iter()
             .filter_map(|(address, answer)| matches!(answer.join(), Ok(Ok(1))).then_some(address));
         heard.collect()
@@ -153,8 +154,8 @@ mod tests {
     /// A running server without SSH must not count as lost.
     #[test]
     fn a_server_that_waits_for_a_request_is_detected() {
-        let answer = |mut far: UnixStream, asked: usize| {
-            far.read_exact(&mut vec![0; asked]).unwrap();
+        let answer = |mut far: UnixStream, length: usize| {
+            far.read_exact(&mut vec![0; length]).unwrap();
             far.write_all(b"word").unwrap();
         };
         assert!(is_heard(|far| answer(far, 0)));

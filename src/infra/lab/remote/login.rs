@@ -152,10 +152,10 @@ impl Login {
 
     /// The last jump host before this host, from its options or else from its [configuration](Self::configuration).
     pub(super) fn jump(&self, configuration: &str) -> Option<Self> {
-        let told = self.jump.as_deref().cloned();
+        let explicit = self.jump.as_deref().cloned();
         Some(Self {
             server_attempt: Some(self.attempt()),
-            ..told.or_else(|| Self::of_jump(configuration))?
+            ..explicit.or_else(|| Self::of_jump(configuration))?
         })
     }
 
@@ -376,8 +376,8 @@ mod tests {
     #[test]
     fn a_jump_host_is_known_by_the_user_s_configuration() {
         let route = |line: &str| {
-            let said = format!("user root\nhostname 192.0.2.11\nport 22\n{line}\n");
-            let jump = Login::of_jump(&said)?;
+            let configuration = format!("user root\nhostname 192.0.2.11\nport 22\n{line}\n");
+            let jump = Login::of_jump(&configuration)?;
             Some(jump.attempt())
         };
         let ssh = |rest: &str| Some(format!("ssh -o BatchMode=yes {rest} true"));

@@ -98,11 +98,11 @@ fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
-    let said = child
+    let first = child
         .stdout
         .take()
         .map(|output| first_line(output, NAMESPACE_TIMEOUT));
-    let namespace = match said {
+    let namespace = match first {
         Some(Ok(line)) if line == "ready" => ProcessId::of(child.id())
             .ok_or_else(|| io::ErrorKind::NotFound.into())
             .and_then(network::of),
@@ -152,17 +152,17 @@ async fn both_ways(near: &mut TcpStream, far: &mut UnixStream) -> io::Result<()>
     near.set_nodelay(true)?;
     let (mut from_near, mut to_near) = near.split();
     let (mut from_far, mut to_far) = far.split();
-    let asked = async {
+    let upstream = async {
         copy(&mut from_near, &mut to_far).await?;
         to_far.shutdown().await
     };
-    let answered = async {
+    let downstream = async {
         match copy(&mut from_far, &mut to_near).await? {
             0 => Err(io::ErrorKind::ConnectionRefused.into()),
             _ => to_near.shutdown().await,
         }
     };
-    tokio::try_join!(asked, answered).map(drop)
+    tokio::try_join!(upstream, downstream).map(drop)
 }
 
 #[cfg(test)]
@@ -233,29 +233,29 @@ mod tests {
     fn data_is_relayed_both_ways() {
         let far = |listener: UnixListener| {
             let mut far = listener.accept().unwrap().0;
-            let mut asked = String::new();
-            far.read_to_string(&mut asked).unwrap();
-            far.write_all(format!("{asked} yourself").as_bytes())
+            let mut request = String::new();
+            far.read_to_string(&mut request).unwrap();
+            far.write_all(format!("{request} yourself").as_bytes())
                 .unwrap();
         };
-        let heard = within(far, |mut near| {
+        let received = within(far, |mut near| {
             near.write_all(b"hello").unwrap();
             near.shutdown(Shutdown::Write).unwrap();
-            let mut heard = String::new();
-            near.read_to_string(&mut heard).unwrap();
-            heard
+            let mut received = String::new();
+            near.read_to_string(&mut received).unwrap();
+            received
         });
-        assert!(heard.is_none_or(|heard| heard == "hello yourself"));
+        assert!(received.is_none_or(|received| received == "hello yourself"));
     }
 
     #[test]
     fn a_refused_connection_is_reset() {
         let far = |listener: UnixListener| drop(listener.accept().unwrap());
-        let heard = within(far, |mut near| near.read(&mut [0]).unwrap_err().kind());
-        assert!(heard.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
+        let received = within(far, |mut near| near.read(&mut [0]).unwrap_err().kind());
+        assert!(received.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
         // No `ssh` listens on the socket.
-        let heard = within(drop, |mut near| near.read(&mut [0]).unwrap_err().kind());
-        assert!(heard.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
+        let received = within(drop, |mut near| near.read(&mut [0]).unwrap_err().kind());
+        assert!(received.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
     }
 
     #[test]

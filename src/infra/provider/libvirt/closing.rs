@@ -91,9 +91,9 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Instant;
 
-    /// Drops connections while other threads suspend and resume domains.
+    /// EXIT-HANG. Drops connections while other threads suspend and resume domains.
     #[test]
-    fn case_exit_hang_dropping_a_connection_never_waits() {
+    fn dropping_a_connection_never_waits() {
         events::start().unwrap();
         // Use a private test driver: `test:///default` is shared by the whole process, and other tests listen to it.
         let scratch = tempfile::tempdir().unwrap();

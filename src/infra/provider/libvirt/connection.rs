@@ -178,11 +178,11 @@ impl Libvirt {
     /// The `+UID:+GID` that QEMU runs as, if libvirt reports it.
     pub(super) fn qemu_owner(&self) -> Result<Option<String>> {
         let name = self.host.as_deref().unwrap_or("this machine");
-        let said = self
+        let capabilities = self
             .connect
             .capabilities()
             .map_err(refused("reading the capabilities of", name))?;
-        render::qemu_owner(&said).map_err(ProviderError::xml("reading", name))
+        render::qemu_owner(&capabilities).map_err(ProviderError::xml("reading", name))
     }
 
     /// Starts the domain.
@@ -248,7 +248,7 @@ impl Libvirt {
                 {
                     std::thread::sleep(SUSPEND_BACKOFF * tried);
                 }
-                (told, _) => return told,
+                (result, _) => return result,
             }
         }
     }

@@ -23,8 +23,8 @@ pub(super) fn end(log: &Utf8Path) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the last lines of console output, without escape codes.
-pub(super) fn legible(said: &[u8]) -> String {
-    let text = plain(&String::from_utf8_lossy(said));
+pub(super) fn legible(output: &[u8]) -> String {
+    let text = plain(&String::from_utf8_lossy(output));
     let lines: Vec<_> = text
         .lines()
         .map(str::trim_end)

@@ -44,10 +44,10 @@ impl Inner {
         Ok(self.effective_state(domain, self.libvirt.state(domain)?))
     }
 
-    pub(super) fn effective_state(&self, domain: &str, told: DomainState) -> DomainState {
-        match told {
+    pub(super) fn effective_state(&self, domain: &str, reported: DomainState) -> DomainState {
+        match reported {
             DomainState::Running if self.is_frozen(domain) => DomainState::Paused,
-            told => told,
+            reported => reported,
         }
     }
 

@@ -277,14 +277,15 @@ async fn within<T: Send + 'static>(
 mod tests {
     use super::*;
 
+    /// EXIT-HANG.
     #[tokio::test]
-    async fn case_exit_hang_a_call_that_hangs_is_left_behind() {
+    async fn a_call_that_hangs_is_left_behind() {
         let hanging = || {
             std::thread::sleep(Duration::from_secs(2));
             Ok(())
         };
         let error = within(Duration::from_millis(10), "listing domains", hanging);
-        let said = error.await.unwrap_err().to_string();
-        assert!(said.contains("listing domains"), "{said}");
+        let message = error.await.unwrap_err().to_string();
+        assert!(message.contains("listing domains"), "{message}");
     }
 }

@@ -334,7 +334,7 @@ mod tests {
         };
         write_json(&directory.join("boot.json"), &boot).unwrap();
         // The image is missing, so the error proves that the mount was attempted.
-        let told = mount_again(lab.place(), &node).unwrap_err().to_string();
-        assert!(told.contains("lowerdir=/store/gone"), "{told}");
+        let message = mount_again(lab.place(), &node).unwrap_err().to_string();
+        assert!(message.contains("lowerdir=/store/gone"), "{message}");
     }
 }

@@ -42,8 +42,8 @@ impl Inner {
             Err(error) => {
                 self.forget_memory(node, domain)?;
                 // QEMU prints the reason last.
-                let said = chain(error);
-                said.lines().last().unwrap_or_default().to_owned()
+                let message = chain(error);
+                message.lines().last().unwrap_or_default().to_owned()
             }
         };
         self.events.warn(format!(

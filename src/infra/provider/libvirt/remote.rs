@@ -87,8 +87,8 @@ impl Driver for RemoteQemu {
     /// Reads libvirt's PID file, and checks that the process is still this domain's QEMU.
     fn find(&self, _: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
         let script = script_file!("../../scripts/find-qemu.sh").with([domain]);
-        let said = self.host.run("finding a VM's process", &script)?;
-        Ok(process(&said, domain))
+        let output = self.host.run("finding a VM's process", &script)?;
+        Ok(process(&output, domain))
     }
 
     fn kill(&self, node: &NodeName, _: &str, process: ProcessId) -> Result<()> {
@@ -144,8 +144,8 @@ impl Driver for RemoteQemu {
     fn console(&self, guest: &Guest<'_>) -> Option<Vec<u8>> {
         let log = MachineFiles::volumes(guest.domain).console;
         let script = format!("tail -c {} {log}", console::BYTES);
-        let said = self.host.run("reading a console", &script).ok()?;
-        Some(said.into_bytes())
+        let output = self.host.run("reading a console", &script).ok()?;
+        Some(output.into_bytes())
     }
 }
 
@@ -235,11 +235,11 @@ impl RemoteQemu {
             && wait.again_blocking()
         {}
         let script = format!("tail -c {} {console}", console::BYTES);
-        let said = self.host.run("reading the test VM's console", &script);
+        let output = self.host.run("reading the test VM's console", &script);
         forget()?;
-        Ok(match (started, said) {
+        Ok(match (started, output) {
             (Err(error), _) => Err(error.to_string()),
-            (Ok(()), Ok(said)) if said.contains(host_checks::BOOT_MARKER) => Ok(()),
+            (Ok(()), Ok(output)) if output.contains(host_checks::BOOT_MARKER) => Ok(()),
             _ => Err("the host offers KVM, but a test VM does not boot".to_owned()),
         })
     }
@@ -253,8 +253,8 @@ fn trial_name() -> NodeName {
 
 /// Parses a PID, its `/proc/PID/stat` and its arguments, one per line. `None` if the process is dead or not this
 /// domain's.
-fn process(said: &str, domain: &str) -> Option<ProcessId> {
-    let mut lines = said.lines();
+fn process(output: &str, domain: &str) -> Option<ProcessId> {
+    let mut lines = output.lines();
     let pid = lines.next()?.parse().ok()?;
     let started = started(lines.next()?)?;
     let arguments: Vec<_> = lines.map(str::to_owned).collect();
@@ -295,14 +295,14 @@ mod tests {
     fn a_process_there_is_known_by_number_start_and_name() {
         let stat = "(qemu-system-x86) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 4711 20";
         let arguments = "/usr/bin/qemu-system-x86_64\n-name\nguest=demo-m1,debug-threads=on\n-S\n";
-        let said = format!("12\n12 {stat}\n{arguments}");
+        let output = format!("12\n12 {stat}\n{arguments}");
         let found = ProcessId {
             pid: 12,
             started: 4711,
         };
-        assert_eq!(process(&said, "demo-m1"), Some(found));
-        assert_eq!(process(&said, "demo-m11"), None);
-        assert_eq!(process(&said.replace(") S", ") Z"), "demo-m1"), None);
+        assert_eq!(process(&output, "demo-m1"), Some(found));
+        assert_eq!(process(&output, "demo-m11"), None);
+        assert_eq!(process(&output.replace(") S", ") Z"), "demo-m1"), None);
         assert_eq!(process("cat: no such file\n", "demo-m1"), None);
         assert_eq!(process("", "demo-m1"), None);
     }

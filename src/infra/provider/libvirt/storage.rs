@@ -91,11 +91,11 @@ impl<'a> Pool<'a> {
             &written(volume::raw_volume(&partial, total, false))?,
         )?;
         let what = format!("sending {name} to {}", self.host.uri().host());
-        let mut told = 0;
+        let mut reported = 0;
         upload::sparse(&self.libvirt.connect, &made, &file, |done| {
             // Limit the rate of events: each message carries less than a megabyte.
-            if done == total || done - told >= PROGRESS {
-                told = done;
+            if done == total || done - reported >= PROGRESS {
+                reported = done;
                 let what = what.clone();
                 self.host
                     .events()

@@ -342,8 +342,8 @@ struct Facts(String);
 
 impl Facts {
     fn of(machine: &Machine) -> Result<Self> {
-        let said = machine.call_in(SCRIPT, "checking the server", "print_facts");
-        said.map(Self)
+        let output = machine.call_in(SCRIPT, "checking the server", "print_facts");
+        output.map(Self)
     }
 
     fn has(&self, word: &str) -> bool {

@@ -68,8 +68,8 @@ impl ImageBundle<'_> {
     /// The number of bytes that the server already has.
     fn bytes_received(&self, sha256: &Sha256) -> Result<u64> {
         let function = format!("begun {sha256}");
-        let said = self.machine.call("looking for an image", &function)?;
-        Ok(said.trim().parse().unwrap_or(0))
+        let output = self.machine.call("looking for an image", &function)?;
+        Ok(output.trim().parse().unwrap_or(0))
     }
 
     fn upload_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
@@ -219,8 +219,8 @@ mod tests {
             keeping.stdin(Stdio::piped()).stdout(Stdio::piped());
             let mut keeping = keeping.stderr(Stdio::null()).spawn().unwrap();
             keeping.stdin.take().unwrap().write_all(sent).unwrap();
-            let said = keeping.wait_with_output().unwrap().stdout;
-            String::from_utf8(said)
+            let output = keeping.wait_with_output().unwrap().stdout;
+            String::from_utf8(output)
                 .unwrap()
                 .trim()
                 .parse::<usize>()

@@ -199,10 +199,10 @@ impl Machine {
             NodeKind::Lab | NodeKind::ServerContainer => (SCRIPT, "state".to_owned()),
         };
         let script = format!("{script}\n{}", outage::print_if_killed());
-        let said = self.call_in(&script, "checking the node's state", &function)?;
-        let is_killed = self.kind.is_host() && said.lines().any(|line| line == outage::KILLED);
-        let said = said.lines().next().unwrap_or_default();
-        let mut words = said.split_whitespace();
+        let output = self.call_in(&script, "checking the node's state", &function)?;
+        let is_killed = self.kind.is_host() && output.lines().any(|line| line == outage::KILLED);
+        let output = output.lines().next().unwrap_or_default();
+        let mut words = output.split_whitespace();
         let owner = words.next().unwrap_or_default().to_owned();
         let state = match words.next() {
             Some("undefined") => DomainState::Undefined,
@@ -210,7 +210,7 @@ impl Machine {
             Some("paused") => DomainState::Paused,
             Some("running") if is_killed => DomainState::Off,
             Some("running") => DomainState::Running,
-            _ => return Err(self.refused("checking the node's state", said.trim())),
+            _ => return Err(self.refused("checking the node's state", output.trim())),
         };
         let boot = words.next().filter(|_| !is_killed).map(str::to_owned);
         Ok(NodeStatus { owner, state, boot })

@@ -110,9 +110,9 @@ impl Inner {
         if machine.disowned.load(Ordering::Relaxed) {
             return Ok(DomainState::Undefined);
         }
-        let seen = machine.status()?;
-        match seen.owner == NO_OWNER || seen.owner == machine.owner {
-            true => Ok(seen.state),
+        let status = machine.status()?;
+        match status.owner == NO_OWNER || status.owner == machine.owner {
+            true => Ok(status.state),
             false => Err(ProviderError::Taken { node: node.clone() }),
         }
     }
@@ -162,17 +162,17 @@ impl Inner {
         let lower = send(root)?;
         let images = containerd.as_ref().map(send).transpose()?;
         let files = identity::files(node, media);
-        let mut told = vec![
+        let mut settings = vec![
             ("lower", lower),
             ("images", images.unwrap_or_default()),
             ("unit", UNIT.to_owned()),
             ("node.sh", SCRIPT.to_owned()),
             ("boot.json", json!(media.boot).to_string()),
         ];
-        told.extend(self.pods.map(|range| ("pods", range.to_string())));
+        settings.extend(self.pods.map(|range| ("pods", range.to_string())));
         let function = ["make", &*DATABASES.join(" ")];
         machine.send("creating the node", &function, |stdin| {
-            pack(stdin, &told, &files)
+            pack(stdin, &settings, &files)
         })
     }
 
@@ -366,25 +366,25 @@ impl Provider for Machines {
     /// The image is unknown if the server does not answer, or if its node predates `boot.json`.
     fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
         async {
-            let said = self.with(node, |_, machine, _| {
+            let output = self.with(node, |_, machine, _| {
                 match machine.kind.has_regent_image() {
                     false => Ok(String::new()),
                     true => machine.call("reading the node's image", "boots"),
                 }
             });
-            let said = said.await.unwrap_or_default();
-            Ok(serde_json::from_str(&said).ok())
+            let output = output.await.unwrap_or_default();
+            Ok(serde_json::from_str(&output).ok())
         }
         .boxed()
     }
 
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         async {
-            let said = self.with(node, |_, machine, node| {
+            let output = self.with(node, |_, machine, node| {
                 refuse_host(machine, node, "read the console of")?;
                 machine.call("reading the node's console", "console")
             });
-            said.await.ok().filter(|said| !said.is_empty())
+            output.await.ok().filter(|output| !output.is_empty())
         }
         .boxed()
     }

@@ -207,18 +207,18 @@ mod tests {
     #[test]
     fn an_offer_lasts_until_all_have_fetched() {
         let (offers, all, both) = (Offers::default(), Mutex::default(), Barrier::new(2));
-        let told = |node, what| FakeReceiver {
+        let fake = |node, what| FakeReceiver {
             node,
             all: &all,
             meets: (what, &both),
             fails: false,
         };
         thread::scope(|scope| {
-            scope.spawn(|| offers.take("root", &told("m1", "unpacks"), None).unwrap());
+            scope.spawn(|| offers.take("root", &fake("m1", "unpacks"), None).unwrap());
             while all.lock().unwrap().is_empty() {
                 thread::yield_now();
             }
-            offers.take("root", &told("m2", "fetches"), None).unwrap();
+            offers.take("root", &fake("m2", "fetches"), None).unwrap();
         });
         let mut all = all.into_inner().unwrap();
         all.retain(|one| one != "m1 unpacks");
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn an_offer_waits_for_an_expected_server() {
         let (offers, all, alone) = (Offers::default(), Mutex::default(), Barrier::new(1));
-        let told = |node| FakeReceiver {
+        let fake = |node| FakeReceiver {
             node,
             all: &all,
             meets: ("", &alone),
@@ -237,13 +237,13 @@ mod tests {
         };
         let [first, late, without] = [(); 3].map(|()| offers.expect("part".to_owned()));
         thread::scope(|scope| {
-            scope.spawn(|| offers.take("part.zst", &told("m1"), Some(first)).unwrap());
+            scope.spawn(|| offers.take("part.zst", &fake("m1"), Some(first)).unwrap());
             while all.lock().unwrap().len() < 2 {
                 thread::yield_now();
             }
             thread::sleep(Duration::from_millis(50));
             drop(without);
-            offers.take("part.zst", &told("m2"), Some(late)).unwrap();
+            offers.take("part.zst", &fake("m2"), Some(late)).unwrap();
         });
         let all = all.into_inner().unwrap().join(", ");
         assert_eq!(
@@ -256,13 +256,13 @@ mod tests {
     fn a_failed_offer_does_not_block_other_servers() {
         let (offers, all, alone) = (Offers::default(), Mutex::default(), Barrier::new(1));
         for (node, fails) in [("m1", true), ("m2", false)] {
-            let told = FakeReceiver {
+            let fake = FakeReceiver {
                 node,
                 all: &all,
                 meets: ("", &alone),
                 fails,
             };
-            assert_eq!(offers.take("root", &told, None).is_err(), fails);
+            assert_eq!(offers.take("root", &fake, None).is_err(), fails);
         }
         let all = all.into_inner().unwrap().join(", ");
         assert_eq!(

@@ -88,8 +88,8 @@ impl Inner {
 
     /// Ends a host node's outage, if it has one. Returns whether that has started the node.
     pub(super) fn end_outage(&self, machine: &Machine, node: &NodeName) -> Result<bool> {
-        let said = machine.call_in(SCRIPT, "reverting the node's fault", "revert")?;
-        let started = said.trim() == "off";
+        let output = machine.call_in(SCRIPT, "reverting the node's fault", "revert")?;
+        let started = output.trim() == "off";
         if started {
             self.tell(node, "started", DomainState::Running);
         }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_power_cut_is_silent_and_its_revert_starts_what_ran() {
         let running = "docker containerd kubelet keepalived";
-        let said = calls(
+        let output = calls(
             running,
             "prepare text; cut_power; confirm 1800s; revert; revert",
         );
@@ -138,17 +138,21 @@ mod tests {
             "nft delete table netdev regent-silence\n",
             "systemctl start kubelet keepalived\n",
         ];
-        let rest = in_order.iter().try_fold(said.as_str(), |rest, next| {
+        let rest = in_order.iter().try_fold(output.as_str(), |rest, next| {
             rest.split_once(next).map(|(_, rest)| rest)
         });
-        assert_eq!(rest, Some("systemctl stop regent-outage.timer\n"), "{said}");
+        assert_eq!(
+            rest,
+            Some("systemctl stop regent-outage.timer\n"),
+            "{output}"
+        );
     }
 
     #[test]
     fn an_outage_that_has_reverted_itself_is_not_confirmed() {
-        let said = calls("kubelet", "prepare text; silence; revert; confirm 1800s");
+        let output = calls("kubelet", "prepare text; silence; revert; confirm 1800s");
         assert_eq!(
-            said,
+            output,
             "the fault cut regent's own connection, and has reverted itself\n"
         );
     }

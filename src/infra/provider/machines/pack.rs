@@ -8,10 +8,10 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::node::NodeFile;
 
-/// Writes a node's settings (`told`) and files as a tar archive.
+/// Writes a node's settings and files as a tar archive.
 pub(super) fn pack(
     output: ChildStdin,
-    told: &[(&str, String)],
+    settings: &[(&str, String)],
     files: &[NodeFile],
 ) -> io::Result<()> {
     let mut archive = tar::Builder::new(io::BufWriter::new(output));
@@ -22,7 +22,7 @@ pub(super) fn pack(
         header.set_size(content.len() as u64);
         archive.append_data(&mut header, path, content)
     };
-    for (name, text) in told {
+    for (name, text) in settings {
         add(
             Utf8Path::new(name),
             tar::EntryType::Regular,

@@ -2,7 +2,7 @@ use regent_model::config::Install;
 use regent_model::fixture::planned;
 
 use super::*;
-use crate::server_checks::tests::{machine, seen, told};
+use crate::server_checks::tests::{machine, messages, servers};
 use crate::server_checks::{Machine, obstacles};
 
 fn plan(kubernetes: &str, install: Install) -> Plan {
@@ -16,13 +16,13 @@ fn plan(kubernetes: &str, install: Install) -> Plan {
 
 /// Returns the findings for facts that are separated by commas. An error starts with `!`.
 fn findings(kubernetes: &str, facts: &str) -> String {
-    let (said, plan) = (&facts.replace(',', "\n"), &plan(kubernetes, Install::Host));
+    let (facts, plan) = (&facts.replace(',', "\n"), &plan(kubernetes, Install::Host));
     let show = |state| match state {
         State::Missing { what, mend } => format!("!{what}; {mend}"),
         State::Doubtful { what, mend } => format!("?{what}; {mend}"),
         State::Fine { what } => what,
     };
-    let states = Inspected { said, plan }.states().into_iter();
+    let states = Inspected { facts, plan }.states().into_iter();
     states.map(show).collect::<Vec<_>>().join("\n")
 }
 
@@ -42,13 +42,13 @@ fn a_server_may_have_what_suits_the_cluster() {
 
 #[test]
 fn only_a_dual_stack_cluster_needs_ipv6_forwarding() {
-    let (said, mut plan) = ("ipv6-forwarding=off", plan("1.34.3", Install::Host));
-    assert_eq!(findings("1.34.3", said), "");
+    let (facts, mut plan) = ("ipv6-forwarding=off", plan("1.34.3", Install::Host));
+    assert_eq!(findings("1.34.3", facts), "");
     plan.network.pod_subnet_v6 = Some(regent_model::config::Ipv6Range {
         range: "fd00:10:244::/56".parse().unwrap(),
         first: false,
     });
-    let states = Inspected { said, plan: &plan }.states();
+    let states = Inspected { facts, plan: &plan }.states();
     assert!(matches!(states[..], [State::Missing { .. }]));
 }
 
@@ -163,7 +163,7 @@ fn container_nodes_have_the_stricter_requirements() {
             architecture: architecture.to_owned(),
             ..machine(1)
         };
-        told(obstacles(&seen(vec![server]), &plan("1.34.3", install))).concat()
+        messages(obstacles(&servers(vec![server]), &plan("1.34.3", install))).concat()
     };
     assert_eq!(on("debian 13", "x86_64", Install::Host), "");
     for (system, architecture, install, words) in [

@@ -9,12 +9,12 @@ fn parsed(facts: &str) -> Machine {
 #[test]
 fn facts_are_parsed_and_skew_excludes_the_check_s_duration() {
     let at = |seconds| Timestamp::from_second(seconds).unwrap();
-    let said = |(begin, end): (&str, &str)| {
+    let output = |(begin, end): (&str, &str)| {
         format!(
             "begin={begin}\nsystem=debian 13\nmemory=2097152\nport=6443\nport=2379\nsync=0.0015\nend={end}\n"
         )
     };
-    let read = |clock| read(&"m1".parse().unwrap(), &said(clock), (at(100), at(103)));
+    let read = |clock| read(&"m1".parse().unwrap(), &output(clock), (at(100), at(103)));
     let machine = read(("100.5", "102.5"));
     assert_eq!((&*machine.system, machine.memory_mib), ("debian 13", 2048));
     assert_eq!(machine.ports, ["6443", "2379"]);
@@ -94,7 +94,7 @@ fn a_forward_drop_policy_is_found_in_nftables_too() {
 
 #[test]
 fn failures_are_grouped_by_peer() {
-    let said = "packet=10.0.0.3\ndropped=10.0.0.2 2380\nrefused=10.0.0.2 6443\ndropped=10.0.0.2 2379\npacket=10.0.0.2\n\
+    let output = "packet=10.0.0.3\ndropped=10.0.0.2 2380\nrefused=10.0.0.2 6443\ndropped=10.0.0.2 2379\npacket=10.0.0.2\n\
                 refused=10.0.0.2 10250\nrefused=10.0.0.4 6443\n";
     // A refusal on an open port means a firewall.
     let open = BTreeSet::from(["10.0.0.2 6443".to_owned()]);
@@ -107,7 +107,7 @@ fn failures_are_grouped_by_peer() {
         peer("10.0.0.2", &["2379", "2380", "6443"]),
         peer("10.0.0.3", &[]),
     ];
-    assert_eq!(unreached(said, &open), wanted);
+    assert_eq!(unreached(output, &open), wanted);
 }
 
 /// The test must work without `ping`, and must find the server's own address.
@@ -119,7 +119,7 @@ fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
         ("192.0.2.2", true),
         ("192.0.2.3", false),
     ] {
-        let said = std::process::Command::new("unshare")
+        let output = std::process::Command::new("unshare")
             .args([
                 "--map-root-user",
                 "--net",
@@ -134,8 +134,8 @@ fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
             .arg(format!("{NETWORK}\naddress={address}\n{TAKEN}"))
             .output()
             .unwrap();
-        assert!(said.status.success(), "{said:?}");
-        assert_eq!(!said.stdout.is_empty(), taken, "{address}: {said:?}");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(!output.stdout.is_empty(), taken, "{address}: {output:?}");
     }
 }
 
@@ -147,14 +147,14 @@ fn a_member_may_be_dead_but_not_behind_a_firewall() {
         .map(|port| format!("dropped=10.0.0.1 {port}\n"))
         .collect();
     let dead = format!("{dropped}unpinged=10.0.0.1");
-    for (said, members, told) in [
+    for (output, members, counts) in [
         (&*dead, &members[..], (0, 0)),
         (&dead, &[], (1, 1)),
         (&dropped, &members, (1, 0)),
         ("dropped=10.0.0.1 2380\nunpinged=10.0.0.1", &members, (1, 1)),
         ("packet=10.0.0.1", &members, (1, 0)),
     ] {
-        let (lost, unpinged) = out_of_reach(said, &BTreeSet::new(), members);
-        assert_eq!((lost.len(), unpinged.len()), told, "{said}");
+        let (lost, unpinged) = out_of_reach(output, &BTreeSet::new(), members);
+        assert_eq!((lost.len(), unpinged.len()), counts, "{output}");
     }
 }

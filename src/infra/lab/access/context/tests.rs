@@ -63,11 +63,11 @@ impl Bench {
 
     /// Removes the contexts as `down` does, and returns the warnings.
     fn down(&self) -> String {
-        let seen = Arc::new(Mutex::new(String::new()));
-        let sink = seen.clone();
+        let warnings = Arc::new(Mutex::new(String::new()));
+        let sink = warnings.clone();
         let events = Events::new(move |event| *sink.lock().unwrap() += &format!("{event:?}"));
         removing_context(&self.paths, &events, || Ok(())).unwrap();
-        seen.lock().unwrap().clone()
+        warnings.lock().unwrap().clone()
     }
 }
 

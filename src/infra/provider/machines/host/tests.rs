@@ -151,12 +151,12 @@ fn a_containerd_that_does_not_start_keeps_its_data() {
         let server = Server::new();
         let installs = "SCOPE=containerd; claim_state $S/root/containerd; mkdir -p root/containerd; : >root/containerd/data";
         let stands_in = "owns_containerd() { :; }; ctr() { :; }";
-        let said = server.run(&format!(
+        let stdout = server.run(&format!(
             "{installs}; {before}; {stands_in}; containerd_answers() {{ {answers}; }}; stop_containerd; revert_files"
         ));
         assert_eq!(server.run("ls root/containerd || true"), left);
         assert_eq!(
-            said.contains("does not start"),
+            stdout.contains("does not start"),
             !answers && before == has_run
         );
     }
@@ -195,8 +195,8 @@ fn a_mounted_volume_keeps_its_data() {
         &PRIVATE,
         &format!("{mounts}; timeout() {{ false; }}; revert_files"),
     );
-    let said = String::from_utf8(stuck.stderr).unwrap();
-    assert!(said.contains("cannot unmount"), "{said}");
+    let stderr = String::from_utf8(stuck.stderr).unwrap();
+    assert!(stderr.contains("cannot unmount"), "{stderr}");
     let reverted = server.output(&PRIVATE, &format!("{mounts}; revert_files"));
     assert!(reverted.status.success(), "{reverted:?}");
     assert_eq!(server.run("cat data/file; test ! -e root"), "kept\n");
@@ -206,8 +206,9 @@ fn a_mounted_volume_keeps_its_data() {
 fn a_server_is_free_once_its_node_is_reset() {
     let server = Server::new();
     let state = |change: &str, asker: &str| {
-        let said = server.run(&format!("{change}; state {asker}"));
-        said.split_whitespace()
+        let stdout = server.run(&format!("{change}; state {asker}"));
+        stdout
+            .split_whitespace()
             .take(2)
             .collect::<Vec<_>>()
             .join(" ")
@@ -279,10 +280,10 @@ fn deferred_images_are_imported_once_or_the_installation_is_repeated() {
     let server = Server::new();
     let imports = r#"step_images() { echo import "$@"; ls node/images; }"#;
     let defers = "mkdir -p node/images; touch node/images/a.packed node/images/b.packed; step_defer_images b.packed; step_finish";
-    let said = server.run(&format!(
+    let stdout = server.run(&format!(
         "{imports}; {defers}; echo later; step_pending; step_pending"
     ));
-    assert_eq!(said, "later\nimport b.packed\nb.packed\n");
+    assert_eq!(stdout, "later\nimport b.packed\nb.packed\n");
     assert!(server.path().join("node/host/installed").exists());
 
     server.fail(&format!(
@@ -306,10 +307,10 @@ fn only_the_packages_that_regent_installed_are_removed() {
     let stderr = server.fail(&format!("{manager}; {fails}; step_packages kubelet=1"));
     assert_eq!(stderr, "cannot install kubelet=1: no such version\n");
     let works = "echo vim >>installed; unknown_install() { echo kubelet >>installed; }";
-    let said = server.run(&format!(
+    let stdout = server.run(&format!(
         "{manager}; {works}; step_packages kubelet=1; echo git >>installed; remove_packages"
     ));
-    assert_eq!(said, "hold kubelet\nremove conntrack kubelet\n");
+    assert_eq!(stdout, "hold kubelet\nremove conntrack kubelet\n");
 }
 
 /// The relevant lines of `containerd config dump` 1.7, with Docker's and Debian's settings.
@@ -373,8 +374,9 @@ fn only_root_reads_an_adjusted_configuration() {
     assert_eq!(mode, "600\n");
 }
 
+/// HOST-TRUST.
 #[test]
-fn case_host_trust() {
+fn the_server_s_proxy_settings_are_found() {
     let server = Server::new();
     let given = |places: &str| {
         let none =

@@ -209,13 +209,15 @@ async fn shell_works(shell: &str, to: &str) {
     );
 }
 
+/// LOGIN-NOISE.
 #[tokio::test]
-async fn case_login_noise() {
+async fn bash_works_with_a_noisy_profile() {
     shell_works("bash", "server").await;
 }
 
+/// FISH.
 #[tokio::test]
-async fn case_fish() {
+async fn fish_works() {
     shell_works("fish", "server").await;
 }
 
@@ -369,8 +371,9 @@ async fn a_failed_login_reports_its_cause_and_no_noise() {
     );
 }
 
+/// ROOT-KUBECONFIG.
 #[tokio::test]
-async fn case_root_kubeconfig() {
+async fn root_s_own_kubeconfig_is_ignored() {
     let Some(setup) = Setup::new("bash", "server") else {
         return;
     };

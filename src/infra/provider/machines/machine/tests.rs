@@ -94,7 +94,7 @@ fn a_node_reports_its_image() {
         root: "/store/root".into(),
         containerd: None,
     };
-    let told = [
+    let settings = [
         ("images", String::new()),
         ("boot.json", serde_json::to_string(&boot).unwrap()),
     ];
@@ -104,12 +104,12 @@ fn a_node_reports_its_image() {
         content: Vec::new(),
     };
     let mut making = call("make ''").stdin(Stdio::piped()).spawn().unwrap();
-    pack(making.stdin.take().unwrap(), &told, &[unit]).unwrap();
+    pack(making.stdin.take().unwrap(), &settings, &[unit]).unwrap();
     assert!(making.wait().unwrap().success());
     let boots = || {
-        let said = call("boots").output().unwrap();
-        assert!(said.status.success());
-        serde_json::from_slice::<Boot>(&said.stdout).ok()
+        let output = call("boots").output().unwrap();
+        assert!(output.status.success());
+        serde_json::from_slice::<Boot>(&output.stdout).ok()
     };
     assert_eq!(boots(), Some(boot));
     // An older node has no such file.
@@ -137,11 +137,11 @@ fn a_sweep_removes_set_aside_disks() {
     fs::write(home.join("owner"), "other/m1\n").unwrap();
     calls(&home, "remove");
     assert_eq!(calls(&home, "state"), "other/m1 undefined\n");
-    let told = calls(&home, "sweep");
+    let output = calls(&home, "sweep");
     assert!(!home.exists());
     // The unit refuses to stop until its file is removed and reloaded.
-    let (_, then) = told.split_once("daemon-reload\n").unwrap();
-    assert!(then.starts_with("stop nobodys.service\n"), "{told}");
+    let (_, then) = output.split_once("daemon-reload\n").unwrap();
+    assert!(then.starts_with("stop nobodys.service\n"), "{output}");
 }
 
 /// A receiver outlives a killed `up`, and would write into the directory that `down` removes.
@@ -200,9 +200,9 @@ fn an_unkillable_node_times_out() {
         .args(["30", "sh", "-c", SCRIPT, "sh", "eval", immortal])
         .output()
         .unwrap();
-    let said = String::from_utf8(ended.stderr).unwrap();
-    assert_eq!(ended.status.code(), Some(1), "{said}");
-    assert!(said.contains("does not end"), "{said}");
+    let stderr = String::from_utf8(ended.stderr).unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("does not end"), "{stderr}");
 }
 
 /// The `br_netfilter` that a node loaded must not keep sending the server's VM traffic through its firewall.
