@@ -248,6 +248,16 @@ fn lines<T: ToString>(all: &[T]) -> String {
 }
 
 impl ReconcileError {
+    /// The error for one refusal that concerns the whole cluster.
+    pub(crate) fn refused(problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::Refused(vec![Refusal::of_cluster(problem, fix)])
+    }
+
+    /// The error for one refusal that concerns a node.
+    pub(crate) fn refused_on(node: &NodeName, problem: String, fix: impl Into<String>) -> Self {
+        Self::Refused(vec![Refusal::on(node, problem, fix)])
+    }
+
     /// The error for an etcd member that has not caught up.
     pub(crate) fn behind(node: &NodeName, Late { after, last }: Late) -> Self {
         let node = node.clone();

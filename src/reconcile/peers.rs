@@ -41,9 +41,9 @@ use serde_json::Value;
 
 use self::images::{Images, Purpose};
 use self::substitution::Substitution;
+use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
 use crate::lookup::session;
-use crate::{ReconcileError, Refusal};
 
 /// The directory of static pods.
 const MANIFESTS: &str = "/etc/kubernetes/manifests/";
@@ -231,11 +231,8 @@ impl<'a> Server<'a> {
         if let (Self::New(_), Some(machine)) = (self, &node.machine) {
             let output = server_checks::run(&machine.login, None, &script).await;
             return output.map_err(|error| {
-                ReconcileError::Refused(vec![Refusal {
-                    node: Some(node.name.clone()),
-                    seen: format!("cannot inspect its server: {}", chain(&error)),
-                    mend: server_checks::LOG_IN.to_owned(),
-                }])
+                let problem = format!("cannot inspect its server: {}", chain(&error));
+                ReconcileError::refused_on(&node.name, problem, server_checks::LOG_IN)
             });
         }
         let output = session(site, &node.name)?

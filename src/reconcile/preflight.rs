@@ -59,13 +59,8 @@ enum Concern {
 
 impl Finding {
     fn new(concern: Concern, node: Option<&NodeName>, problem: String, fix: String) -> Self {
-        let refusal = Refusal {
-            node: node.cloned(),
-            seen: problem,
-            mend: fix,
-        };
         Self {
-            refusal,
+            refusal: Refusal::new(node, problem, fix),
             concern,
             wait: None,
         }

@@ -16,11 +16,11 @@ use regent_model::sha256::Sha256;
 use serde_json::Value;
 
 use self::configuration::{Amendment, PATCHES};
+use crate::ReconcileError;
 use crate::actions::{host, kubeadm};
 use crate::lookup::session;
 use crate::peers::images::Purpose;
 use crate::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
-use crate::{ReconcileError, Refusal};
 
 /// The file with the modules that the peer loads.
 const MODULES: &str = "/etc/modules-load.d/regent-peer.conf";
@@ -45,13 +45,8 @@ pub(crate) async fn installation(
     settings.own_images = !found.is_empty();
     if site.plan.packages == PackageSource::Peers && !is_installed(site, node).await? {
         let packages = peers::packages(site, node, site.plan.kubernetes, &found).await?;
-        let packages = packages.map_err(|gap| {
-            ReconcileError::Refused(vec![Refusal {
-                node: Some(node.name.clone()),
-                seen: gap.problem,
-                mend: gap.fix,
-            }])
-        })?;
+        let packages =
+            packages.map_err(|gap| ReconcileError::refused_on(&node.name, gap.problem, gap.fix))?;
         settings.files.extend(packages.files);
         settings.packages = packages.versions;
     }

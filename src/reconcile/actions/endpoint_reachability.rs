@@ -53,11 +53,11 @@ async fn obstacles(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, Reconci
     let output = session(site, &node.name)?
         .script(script)
         .deadline(TRIES_TIMEOUT);
-    let closed = output.run().await?.contains("closed").then(|| Refusal {
-        node: Some(node.name.clone()),
-        seen: format!("it cannot connect to the control plane endpoint, {endpoint}"),
-        mend: "allow that connection in the firewalls and the load balancer, then run `regent up` to resume".to_owned(),
-    });
+    let closed = output.run().await?.contains("closed").then(|| Refusal::on(
+        &node.name,
+        format!("it cannot connect to the control plane endpoint, {endpoint}"),
+        "allow that connection in the firewalls and the load balancer, then run `regent up` to resume",
+    ));
     let proxied = proxied_clients(site, &site.plan, node).await?;
     Ok(closed.into_iter().chain(proxied).collect())
 }
@@ -81,13 +81,11 @@ pub(crate) async fn proxied_clients(
         .deadline(TRIES_TIMEOUT);
     let refusal = |line: &str| {
         let (program, exceptions) = line.split_once('=')?;
-        (!matches_no_proxy(host, endpoint.port(), exceptions)).then(|| Refusal {
-            node: Some(node.name.clone()),
-            seen: format!(
-                "its {program} would send requests for the control plane endpoint to a proxy"
-            ),
-            mend: format!("add {host} to its NO_PROXY, then run `regent up`"),
-        })
+        let problem =
+            format!("its {program} would send requests for the control plane endpoint to a proxy");
+        let fix = format!("add {host} to its NO_PROXY, then run `regent up`");
+        let is_proxied = !matches_no_proxy(host, endpoint.port(), exceptions);
+        is_proxied.then(|| Refusal::on(&node.name, problem, fix))
     };
     Ok(output.run().await?.lines().filter_map(refusal).collect())
 }
@@ -178,11 +176,8 @@ async fn pinned_clients(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, Re
 }
 
 fn cannot_remove(node: &NodePlan, seen: String, mend: &str) -> Refusal {
-    Refusal {
-        node: Some(node.name.clone()),
-        seen,
-        mend: format!("the node was not removed: {mend}, then run `regent up` to resume"),
-    }
+    let fix = format!("the node was not removed: {mend}, then run `regent up` to resume");
+    Refusal::on(&node.name, seen, fix)
 }
 
 #[cfg(test)]

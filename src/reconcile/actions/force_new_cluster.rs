@@ -130,11 +130,7 @@ pub async fn preview_restore(
     backup: bool,
 ) -> Result<Preview, ReconcileError> {
     if let Some(refusal) = refusal(site, backup).await {
-        return Ok(Preview {
-            settings: Vec::new(),
-            rounds: Vec::new(),
-            refusals: vec![refusal],
-        });
+        return Ok(Preview::new(Vec::new(), vec![refusal]));
     }
     let run = ReconcileProgress {
         lost,
@@ -160,11 +156,7 @@ async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     } else {
         return None;
     };
-    Some(Refusal {
-        node: None,
-        seen: seen.to_owned(),
-        mend: mend.to_owned(),
-    })
+    Some(Refusal::of_cluster(seen, mend))
 }
 
 /// curl's exit statuses for a member that is not ready: connection refused, an HTTP error, a timeout, or (the last

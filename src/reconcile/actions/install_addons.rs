@@ -15,7 +15,7 @@ use regent_model::sha256::Sha256;
 use serde_json::Value;
 
 use crate::observe::addons::{describe, installed, pending, record, recorded};
-use crate::{ReconcileError, Refusal, fingerprint};
+use crate::{ReconcileError, fingerprint};
 
 /// How long one request is retried. The namespace of an add-on that was just removed takes longest to go.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -77,16 +77,13 @@ async fn refuse_foreign_objects(
     for object in objects {
         let stored = retry_for_object(&object, || kubernetes.stored(&object)).await?;
         if stored.is_some_and(|stored| !belongs_to(&stored, addon)) {
-            return Err(ReconcileError::Refused(vec![Refusal {
-                node: None,
-                seen: format!(
-                    "cannot install {}: {} exists, and regent did not create it",
-                    addon.name(),
-                    describe(&object)
-                ),
-                mend: "remove that installation, or switch the add-on off in cluster.yaml"
-                    .to_owned(),
-            }]));
+            let problem = format!(
+                "cannot install {}: {} exists, and regent did not create it",
+                addon.name(),
+                describe(&object)
+            );
+            let fix = "remove that installation, or switch the add-on off in cluster.yaml";
+            return Err(ReconcileError::refused(problem, fix));
         }
     }
     Ok(())

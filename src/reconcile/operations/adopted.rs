@@ -63,16 +63,14 @@ pub(crate) async fn with_etcdutl(
 /// The refusal to recreate an adopted node.
 pub(crate) fn not_recreatable(node: &NodePlan) -> Refusal {
     let NodePlan { name, address, .. } = node;
-    Refusal {
-        node: Some(name.clone()),
-        seen: format!(
-            "this is an adopted node on {address}, and regent recreates only nodes that it created"
-        ),
-        mend: format!(
-            "replace it in two steps, with no other change to cluster.yaml: remove `{name}` from `adopted` and run \
-             `regent up`, then add {address} to `machines` and run `regent up`"
-        ),
-    }
+    let problem = format!(
+        "this is an adopted node on {address}, and regent recreates only nodes that it created"
+    );
+    let fix = format!(
+        "replace it in two steps, with no other change to cluster.yaml: remove `{name}` from `adopted` and run \
+         `regent up`, then add {address} to `machines` and run `regent up`"
+    );
+    Refusal::on(name, problem, fix)
 }
 
 /// Refuses a plan that would put another node on an adopted node's server.
@@ -82,20 +80,15 @@ pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         let other = adopted.find(|old| old.address == node.address && old.name != node.name);
         Some((node.name.clone(), other?))
     };
-    let (
-        name,
-        NodePlan {
-            name: old, address, ..
-        },
-    ) = wanted.nodes.iter().find_map(taken)?;
-    Some(Refusal {
-        node: Some(name),
-        seen: format!("its server {address} is the adopted node {old}, which is in the cluster"),
-        mend: format!(
-            "first remove `{old}` from `adopted` and run `regent up`, with {address} nowhere else in cluster.yaml; \
-             then add {address} for the new node"
-        ),
-    })
+    let (name, adopted) = wanted.nodes.iter().find_map(taken)?;
+    let (old, address) = (&adopted.name, adopted.address);
+    let problem =
+        format!("its server {address} is the adopted node {old}, which is in the cluster");
+    let fix = format!(
+        "first remove `{old}` from `adopted` and run `regent up`, with {address} nowhere else in cluster.yaml; \
+         then add {address} for the new node"
+    );
+    Some(Refusal::on(&name, problem, fix))
 }
 
 /// Records an existing cluster and its admin kubeconfig in the lab, and returns what `up` would do. Changes no node.
@@ -130,11 +123,9 @@ pub(crate) async fn check_gone(
     peer: &str,
 ) -> Result<(), ReconcileError> {
     let refused = |does: &str, mend: &str| {
-        ReconcileError::Refused(vec![Refusal {
-            node: Some(member.clone()),
-            seen: format!("the cluster has no such Node, but its etcd member {does} at {peer}"),
-            mend: format!("nothing was removed; {mend}"),
-        }])
+        let problem = format!("the cluster has no such Node, but its etcd member {does} at {peer}");
+        let fix = format!("nothing was removed; {mend}");
+        ReconcileError::refused_on(member, problem, fix)
     };
     // A host name that does not resolve would look like a dead member.
     let place = peer

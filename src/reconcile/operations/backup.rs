@@ -19,10 +19,10 @@ use regent_model::plan::render::backup::{prune, rejected, script_for};
 use regent_model::plan::{BackupPlan, NodePlan, Plan};
 use regent_model::sha256::Sha256;
 
+use crate::ReconcileError;
 use crate::actions::control_plane;
 use crate::lookup::{known, planned, session};
 use crate::operations::adopted::{self, LENT};
-use crate::{ReconcileError, Refusal};
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -203,12 +203,10 @@ fn backup_nodes<'a>(
     backup_nodes.sort_by_key(|node| !node.kind().is_installed_by_regent());
     match backup_nodes.is_empty() {
         false => Ok(backup_nodes),
-        true => Err(ReconcileError::Refused(vec![Refusal {
-            node: None,
-            seen: "no control-plane node can make a backup".to_owned(),
-            mend: "add a server for a control-plane node to cluster.yaml, then run `regent up`"
-                .to_owned(),
-        }])),
+        true => Err(ReconcileError::refused(
+            "no control-plane node can make a backup",
+            "add a server for a control-plane node to cluster.yaml, then run `regent up`",
+        )),
     }
 }
 

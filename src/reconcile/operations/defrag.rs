@@ -45,11 +45,10 @@ pub struct Defragmented {
 /// When etcd would lose its quorum without the next member, or a member does not catch up.
 pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), ReconcileError> {
     if site.plan.existing_etcd.is_some() {
-        return Err(ReconcileError::Refused(vec![Refusal {
-            node: None,
-            seen: "regent does not change an external etcd that it did not create".to_owned(),
-            mend: "run `etcdctl defrag` with that etcd's endpoints and certificates".to_owned(),
-        }]));
+        return Err(ReconcileError::refused(
+            "regent does not change an external etcd that it did not create",
+            "run `etcdctl defrag` with that etcd's endpoints and certificates",
+        ));
     }
     let seen = observe_etcd(site, &[]).await;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
@@ -140,9 +139,7 @@ pub(crate) async fn caught_up(
 }
 
 fn refused(node: Option<&NodePlan>, why: &str) -> ReconcileError {
-    ReconcileError::Refused(vec![Refusal {
-        node: node.map(|node| node.name.clone()),
-        seen: format!("cannot defragment etcd: {why}"),
-        mend: "run `regent up` first to repair the other members".to_owned(),
-    }])
+    let problem = format!("cannot defragment etcd: {why}");
+    let fix = "run `regent up` first to repair the other members";
+    ReconcileError::Refused(vec![Refusal::new(node.map(|it| &it.name), problem, fix)])
 }

@@ -32,6 +32,14 @@ pub struct Preview {
 }
 
 impl Preview {
+    pub(crate) fn new(rounds: Vec<Vec<Action>>, refusals: Vec<Refusal>) -> Self {
+        Self {
+            rounds,
+            refusals,
+            settings: Vec::new(),
+        }
+    }
+
     /// The preview of the first `up`: of a new cluster, a restore from a backup, or an adopted cluster.
     pub fn of_first(wanted: &Plan, run: ReconcileProgress) -> Self {
         let observed = ObservedState {
@@ -59,32 +67,21 @@ impl Preview {
         let refusals = next(&without, Some(plan), &observed).refusals;
         let mut rounds = planner::foresee(&without, Some(plan), &mut observed);
         rounds.extend(planner::foresee(plan, Some(plan), &mut observed));
-        Self {
-            rounds,
-            refusals,
-            settings: Vec::new(),
-        }
+        Self::new(rounds, refusals)
     }
 
     /// The preview for a cluster whose nodes are all off, as after a reboot of the host. Further actions show only once
     /// they run.
     pub fn of_stopped(wanted: &Plan) -> Self {
         let nodes = wanted.nodes.iter();
-        Self {
-            rounds: vec![nodes.map(|node| Action::Start(node.name.clone())).collect()],
-            refusals: Vec::new(),
-            settings: Vec::new(),
-        }
+        let starts = nodes.map(|node| Action::Start(node.name.clone())).collect();
+        Self::new(vec![starts], Vec::new())
     }
 
     fn from(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Self {
         let others = recreation::others(recorded, wanted);
         if let Some(refusal) = recreation::only_copy(&others, wanted) {
-            return Self {
-                rounds: Vec::new(),
-                refusals: vec![refusal],
-                settings: Vec::new(),
-            };
+            return Self::new(Vec::new(), vec![refusal]);
         }
         let mut step = match recorded {
             Some(now) => recreation::with_current_settings(now, wanted),
@@ -109,11 +106,7 @@ impl Preview {
             recreation::apply_wanted_settings(&mut step, &[node]);
             rounds.extend(planner::foresee(&step, Some(&step), &mut after));
         }
-        Self {
-            rounds,
-            refusals,
-            settings: Vec::new(),
-        }
+        Self::new(rounds, refusals)
     }
 }
 

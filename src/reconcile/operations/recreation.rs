@@ -90,13 +90,9 @@ pub(crate) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
             "undo the change, scale to three control-plane nodes with `regent up`, then make the change again",
         ),
     };
-    Some(Refusal {
-        node: Some(node.name.clone()),
-        seen: "cluster.yaml changes its size, flags, patches or `encryption`, which requires recreating the node, but it \
-         has the only copy of the cluster's data"
-            .to_owned(),
-        mend: mend.to_owned(),
-    })
+    let problem = "cluster.yaml changes its size, flags, patches or `encryption`, which requires recreating the node, but it \
+     has the only copy of the cluster's data";
+    Some(Refusal::on(&node.name, problem, mend))
 }
 
 #[cfg(test)]

@@ -144,14 +144,12 @@ async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     if others.is_empty() {
         return Ok(());
     }
-    Err(ReconcileError::Refused(vec![Refusal {
-        node: None,
-        seen: format!(
-            "{} would be deleted too, because the previous `regent up` did not finish",
-            others.join(", ")
-        ),
-        mend: "nothing was changed; run `regent up` or `regent rollback` first".to_owned(),
-    }]))
+    let problem = format!(
+        "{} would be deleted too, because the previous `regent up` did not finish",
+        others.join(", ")
+    );
+    let fix = "nothing was changed; run `regent up` or `regent rollback` first";
+    Err(ReconcileError::refused(problem, fix))
 }
 
 /// Refuses if the image for new nodes is missing from the store. The servers of container nodes keep their own copy,
@@ -166,14 +164,12 @@ pub(crate) fn need(
     if kept || image.is_there() {
         return Ok(());
     }
-    Err(ReconcileError::Refused(vec![Refusal {
-        node: None,
-        seen: "the image for a new node is missing from the store; nothing was changed".to_owned(),
-        mend: format!(
-            "run `regent up` with Kubernetes {} in cluster.yaml to rebuild it",
-            plan.kubernetes
-        ),
-    }]))
+    let problem = "the image for a new node is missing from the store; nothing was changed";
+    let fix = format!(
+        "run `regent up` with Kubernetes {} in cluster.yaml to rebuild it",
+        plan.kubernetes
+    );
+    Err(ReconcileError::refused(problem, fix))
 }
 
 /// Refuses to recreate an adopted node, or the only node of a role other than worker.
@@ -204,11 +200,7 @@ pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
         ),
         NodeRole::Worker => return None,
     };
-    Some(Refusal {
-        node: Some(name.clone()),
-        seen: seen.to_owned(),
-        mend,
-    })
+    Some(Refusal::on(name, seen, mend))
 }
 
 #[cfg(test)]

@@ -96,11 +96,10 @@ async fn obstacles(site: &Site, wanted: &Plan, options: &UpOptions) -> Vec<Refus
 fn nothing_to_renew(plan: &Plan) -> Option<Refusal> {
     let mut kinds = plan.nodes.iter().map(NodePlan::kind);
     let has_images = kinds.clone().any(NodeKind::has_regent_image);
-    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal {
-        node: None,
-        seen: "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system".to_owned(),
-        mend: "update the servers with their package manager; to install a node again, run `regent replace NODE`".to_owned(),
-    })
+    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal::of_cluster(
+        "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system",
+        "update the servers with their package manager; to install a node again, run `regent replace NODE`",
+    ))
 }
 
 /// [`up`] after its preflight.

@@ -22,10 +22,10 @@ use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::plan::{NodePlan, Plan};
 
+use crate::ReconcileError;
 use crate::failpoint::{self, Moment};
 use crate::lookup::session;
 use crate::operations::adopted;
-use crate::{ReconcileError, Refusal};
 
 /// Returns the next list of key numbers for all control-plane nodes, given each node's list. The first key writes.
 ///
@@ -72,16 +72,14 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
     let target = record.target().into_iter().flat_map(Plan::control_plane);
     let new = target.filter(|node| site.plan.node(&node.name).is_none());
     let new: Vec<_> = new.map(|node| node.name.as_str()).collect();
-    match new.is_empty() {
-        true => Ok(()),
-        false => Err(refused(
-            &format!(
-                "{} may have joined during a `regent up` that did not finish",
-                new.join(", ")
-            ),
-            "run `regent up` first: these nodes need the same keys",
-        )),
+    if new.is_empty() {
+        return Ok(());
     }
+    let new = new.join(", ");
+    Err(refused(
+        &format!("{new} may have joined during a `regent up` that did not finish"),
+        "run `regent up` first: these nodes need the same keys",
+    ))
 }
 
 /// Refuses a CA rotation that would lock out a node. On servers, users add and move nodes by hand: a Node may be
@@ -120,12 +118,8 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     }
 }
 
-fn refused(seen: &str, mend: &str) -> ReconcileError {
-    ReconcileError::Refused(vec![Refusal {
-        node: None,
-        seen: seen.to_owned(),
-        mend: mend.to_owned(),
-    }])
+fn refused(problem: &str, fix: &str) -> ReconcileError {
+    ReconcileError::refused(problem, fix)
 }
 
 /// Passes the failpoint after a node's step of a rotation.

@@ -121,17 +121,15 @@ pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         }
         _ => return None,
     };
-    Some(Refusal {
-        node: None,
-        seen: format!(
-            "cannot change Kubernetes {} to {}: {seen}",
-            now.kubernetes, wanted.kubernetes
-        ),
-        mend: format!(
-            "{mend}; or keep the version, scale to three control-plane nodes with `regent up`, then change the \
-             version"
-        ),
-    })
+    let problem = format!(
+        "cannot change Kubernetes {} to {}: {seen}",
+        now.kubernetes, wanted.kubernetes
+    );
+    let fix = format!(
+        "{mend}; or keep the version, scale to three control-plane nodes with `regent up`, then change the \
+         version"
+    );
+    Some(Refusal::of_cluster(problem, fix))
 }
 
 /// The planned nodes whose Node has another version, in the plan's order: control-plane nodes first. A host node

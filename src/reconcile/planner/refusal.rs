@@ -20,6 +20,26 @@ pub struct Refusal {
     pub mend: String,
 }
 
+impl Refusal {
+    pub(crate) fn new(node: Option<&NodeName>, problem: String, fix: impl Into<String>) -> Self {
+        Self {
+            node: node.cloned(),
+            seen: problem,
+            mend: fix.into(),
+        }
+    }
+
+    /// A refusal that concerns the whole cluster.
+    pub(crate) fn of_cluster(problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(None, problem.into(), fix)
+    }
+
+    /// A refusal that concerns one node.
+    pub(crate) fn on(node: &NodeName, problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Some(node), problem.into(), fix)
+    }
+}
+
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node {
@@ -212,11 +232,7 @@ impl RefusalKind<'_> {
 
 impl From<RefusalKind<'_>> for Refusal {
     fn from(kind: RefusalKind<'_>) -> Self {
-        Self {
-            node: kind.node().cloned(),
-            seen: kind.problem(),
-            mend: kind.fix(),
-        }
+        Self::new(kind.node(), kind.problem(), kind.fix())
     }
 }
 

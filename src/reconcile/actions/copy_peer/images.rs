@@ -7,11 +7,11 @@ use regent_model::event::{abridged, chain};
 use regent_model::plan::NodePlan;
 use regent_store::oci::Reference;
 
+use crate::ReconcileError;
 use crate::actions::images::pull;
 use crate::lookup::session;
 use crate::peers::images::{Images, NAMED, Purpose};
 use crate::peers::{PeerCopy, Server};
-use crate::{ReconcileError, Refusal};
 
 /// The largest archive that is copied. It passes through regent's memory. A control plane with Cilium has 500 MB.
 const MAX_ARCHIVE: usize = 2 << 30;
@@ -60,13 +60,9 @@ pub(super) async fn provide(
             .warn(format!("{name}: {problem}; kubelet will try again"));
         return Ok(());
     }
-    Err(ReconcileError::Refused(vec![Refusal {
-        node: Some(name.clone()),
-        seen: problem,
-        mend: "the node has not joined; let its server reach the registry, or list an archive of the images under \
-               `images` in cluster.yaml, and run `regent up`"
-            .to_owned(),
-    }]))
+    let fix = "the node has not joined; let its server reach the registry, or list an archive of the images under \
+           `images` in cluster.yaml, and run `regent up`";
+    Err(ReconcileError::refused_on(name, problem, fix))
 }
 
 fn names(failed: &[(&Reference, String)]) -> Vec<String> {

@@ -16,10 +16,10 @@ use regent_store::image::{self, NodeImage};
 use serde_json::Value;
 
 use super::{give, needed_images};
+use crate::ReconcileError;
 use crate::actions::{addons, images};
 use crate::lookup::{holds, session};
 use crate::operations::adopted;
-use crate::{ReconcileError, Refusal};
 
 const UPSTREAM: &str = "registry.k8s.io";
 
@@ -131,13 +131,10 @@ async fn pull(
 }
 
 fn cannot_pull(node: &NodePlan, name: &str, why: &str) -> ReconcileError {
-    ReconcileError::Refused(vec![Refusal {
-        node: Some(node.name.clone()),
-        seen: format!("cannot pull {name}, which the upgrade needs: {why}"),
-        mend: "the node still runs its old version; push that image to the registry or import it on the node, then run \
-               `regent up` to resume"
-            .to_owned(),
-    }])
+    let problem = format!("cannot pull {name}, which the upgrade needs: {why}");
+    let fix = "the node still runs its old version; push that image to the registry or import it on the node, then run \
+           `regent up` to resume";
+    ReconcileError::refused_on(&node.name, problem, fix)
 }
 
 /// Lets kubelet's garbage collection have the previous version's images. If this fails, they only take space.

@@ -86,12 +86,12 @@ pub(super) async fn try_new_kubelet(
     refuse_if_rejected(site, node, "the node's kubelet settings", why.as_deref())?;
     let other = script_file!("../../scripts/print-other-kubelet.sh").plain();
     let other = session(site, name)?.script(other).run().await?;
-    let refusals = other.lines().map(|started| Refusal {
-        node: Some(name.clone()),
-        seen: format!(
+    let refusals = other.lines().map(|started| {
+        let problem = format!(
             "kubelet.service starts {started}, but regent replaces the kubelet in root's PATH"
-        ),
-        mend: "make both the same file, then run `regent up` to resume".to_owned(),
+        );
+        let fix = "make both the same file, then run `regent up` to resume";
+        Refusal::on(name, problem, fix)
     });
     refuse(refusals.collect())
 }

@@ -70,14 +70,11 @@ async fn verdict(site: &Site, node: &NodePlan, kubernetes: KubernetesVersion) ->
 
 fn too_old(node: &NodePlan, version: &str, kubernetes: KubernetesVersion) -> Refusal {
     let (major, minor) = oldest_containerd(kubernetes);
-    Refusal {
-        node: Some(node.name.clone()),
-        seen: format!(
-            "the server's own containerd is {version}, and Kubernetes {kubernetes} needs {major}.{minor} or later"
-        ),
-        mend: "upgrade containerd there with the server's package manager, then run `regent up`"
-            .to_owned(),
-    }
+    let problem = format!(
+        "the server's own containerd is {version}, and Kubernetes {kubernetes} needs {major}.{minor} or later"
+    );
+    let fix = "upgrade containerd there with the server's package manager, then run `regent up`";
+    Refusal::on(&node.name, problem, fix)
 }
 
 /// Refuses an upgrade of the cluster from `now` to `wanted` for every server whose own containerd is too old.

@@ -8,8 +8,8 @@ use regent_model::config::yaml;
 use regent_model::plan::NodePlan;
 use serde_json::Value;
 
+use crate::ReconcileError;
 use crate::lookup::session;
-use crate::{ReconcileError, Refusal};
 
 /// The minimum wait. The API keeps no record of tokens from the TokenRequest API, and Calico's CNI plugin requests one
 /// for 24 hours.
@@ -70,12 +70,11 @@ async fn maximum(site: &Site, node: &NodePlan) -> Result<Option<SignedDuration>,
     };
     match long_duration(&value) {
         Some(limit) => Ok(limit.is_positive().then_some(limit)),
-        None => Err(ReconcileError::Refused(vec![Refusal {
-            node: Some(node.name.clone()),
-            seen: format!("cannot read {MAXIMUM}={value} in {API_SERVER} as a duration"),
-            mend: "the old key stays; run the command again with `--token-lifetime DURATION`"
-                .to_owned(),
-        }])),
+        None => Err(ReconcileError::refused_on(
+            &node.name,
+            format!("cannot read {MAXIMUM}={value} in {API_SERVER} as a duration"),
+            "the old key stays; run the command again with `--token-lifetime DURATION`",
+        )),
     }
 }
 

@@ -89,11 +89,11 @@ async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, R
         let found = session(site, &node.name)?
             .script(COPIES.plain())
             .deadline(ASK);
-        refusals.extend(found.run().await?.lines().map(|file| Refusal {
-            node: Some(node.name.clone()),
-            seen: format!("{file} is a copy of a static pod, which kubelet may run instead of the upgraded one"),
-            mend: "move it out of that directory; the pod restarts if it was running from the copy".to_owned(),
-        }));
+        refusals.extend(found.run().await?.lines().map(|file| Refusal::on(
+            &node.name,
+            format!("{file} is a copy of a static pod, which kubelet may run instead of the upgraded one"),
+            "move it out of that directory; the pod restarts if it was running from the copy",
+        )));
     }
     Ok(refusals)
 }
@@ -128,15 +128,12 @@ async fn downgrade_refusal(
         ),
         _ => return None,
     };
-    Some(Refusal {
-        node: Some(name.clone()),
-        seen: format!(
-            "{has}; kubeadm cannot downgrade a node, and regent does not recreate a server"
-        ),
-        mend: format!(
-            "nothing was changed; {mend}; or remove `{name}` from cluster.yaml to take it out of the cluster"
-        ),
-    })
+    let problem =
+        format!("{has}; kubeadm cannot downgrade a node, and regent does not recreate a server");
+    let fix = format!(
+        "nothing was changed; {mend}; or remove `{name}` from cluster.yaml to take it out of the cluster"
+    );
+    Some(Refusal::on(name, problem, fix))
 }
 
 /// The refusals that these API servers reveal: removed APIs in use, and kubelets that are too old.
@@ -176,12 +173,11 @@ fn too_old(nodes: &[NodeStatus], plan: &Plan) -> Vec<Refusal> {
         let kubelet = KubernetesVersion::any(&node.kubelet);
         kubelet.is_some_and(|kubelet| kubelet.minor < oldest)
     });
-    let refused = refused.map(|NodeStatus { name, kubelet, .. }| Refusal {
-        node: None,
-        seen: format!(
+    let refused = refused.map(|NodeStatus { name, kubelet, .. }| Refusal::of_cluster(
+        format!(
             "the kubelet of {name} is {kubelet}, but Kubernetes {wanted} needs 1.{oldest} or later"
         ),
-        mend: match is_planned(name) {
+        match is_planned(name) {
             true => "first run `regent up` with the cluster's current version and `upgrade: {strategy: in-place}`, which \
                      upgrades the kubelets that lag behind"
                 .to_owned(),
@@ -190,7 +186,7 @@ fn too_old(nodes: &[NodeStatus], plan: &Plan) -> Vec<Refusal> {
                  gone"
             ),
         },
-    });
+    ));
     refused.collect()
 }
 
@@ -205,13 +201,9 @@ fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
     if !written.is_empty() {
         seen += &format!("; written through it: {}", abridged(written, MAX_NAMED));
     }
-    Refusal {
-        node: None,
-        seen,
-        mend: "move the clients to a later version of that API, then run `regent up --accept-removed-apis` (API servers \
-         report the old requests until they restart)"
-            .to_owned(),
-    }
+    let fix = "move the clients to a later version of that API, then run `regent up --accept-removed-apis` (API servers \
+     report the old requests until they restart)";
+    Refusal::of_cluster(seen, fix)
 }
 
 /// Members that have just started answer within this.
@@ -241,15 +233,12 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
     let members = seen.statuses.values().map(|status| &*status.version);
     let (major, minor) =
         earliest(members).filter(|members| Some(members) > minor(etcd).as_ref())?;
-    Some(Refusal {
-        node: None,
-        seen: format!(
-            "every etcd member already runs {major}.{minor}, so the older etcd of Kubernetes {} cannot join them",
-            wanted.kubernetes
-        ),
-        mend: "nothing was changed; the upgrade can only go forward: fix what stops it, then run `regent up`"
-            .to_owned(),
-    })
+    let problem = format!(
+        "every etcd member already runs {major}.{minor}, so the older etcd of Kubernetes {} cannot join them",
+        wanted.kubernetes
+    );
+    let fix = "nothing was changed; the upgrade can only go forward: fix what stops it, then run `regent up`";
+    Some(Refusal::of_cluster(problem, fix))
 }
 
 /// etcd's major and minor version, from its status (`3.6.8`) or its image (`registry.k8s.io/etcd:3.6.8-0`).
