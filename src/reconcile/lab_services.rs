@@ -3,6 +3,7 @@
 use regent_infra::lab::access;
 use regent_infra::site::Site;
 
+use crate::lookup::changed_if;
 use crate::{Outcome, ReconcileError};
 
 /// Runs before any node is started, and possibly several times in one command. Each step starts its services or, if
@@ -15,8 +16,5 @@ pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
     changed |= site.lab.ensure_egress(&site.plan)?;
     changed |= site.provider.ensure_mounts(&site.plan.nodes).await?;
     changed |= super::image_cache::ensure(site)?;
-    Ok(match changed {
-        true => Outcome::Changed,
-        false => Outcome::Unchanged,
-    })
+    Ok(changed_if(changed))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
-use regent_clients::kubernetes::Kubernetes;
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus};
 use regent_infra::node::{Node, NodeFile, script_file};
 use regent_infra::provider::{Capabilities, DomainState};
 use regent_infra::site::Site;
@@ -11,37 +11,82 @@ use regent_model::fan_out::try_on_nodes;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 
-use crate::ReconcileError;
-use crate::actions::control_plane::key_or_certificate;
+use crate::actions::control_plane::{ASK, key_or_certificate};
 use crate::observe::ObserveTimeouts;
+use crate::{Outcome, ReconcileError};
 
 /// Returns a node's SSH session.
 pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, ReconcileError> {
     site.node(name).ok_or_else(|| unknown_node(name))
 }
 
+pub(super) type Domains = BTreeMap<NodeName, DomainState>;
+
+/// Returns the provider's state of every node that exists.
+pub(super) async fn domains(site: &Site) -> Result<Domains, ReconcileError> {
+    Ok(site.provider.nodes().await?.into_iter().collect())
+}
+
 /// Returns the planned nodes that do not answer on SSH now.
 pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
     // The kernel takes three seconds to report a lab node that is off. A server may answer whatever its state.
-    let mut running = None;
+    let mut states = None;
     if !Capabilities::of(&site.plan).existing_servers {
-        let mut domains: BTreeMap<_, _> = site.provider.nodes().await?.into_iter().collect();
-        domains.retain(|_, state| *state == DomainState::Running);
-        running = Some(domains);
+        states = Some(domains(site).await?);
     }
     let asked = site.plan.nodes.iter().map(async |node| {
-        if running
-            .as_ref()
-            .is_some_and(|it| !it.contains_key(&node.name))
-        {
+        let is_off = |all: &Domains| all.get(&node.name) != Some(&DomainState::Running);
+        if states.as_ref().is_some_and(is_off) {
             return Ok(Some(node.name.clone()));
         }
-        let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
+        let timeout = ObserveTimeouts::of(site).node;
         let asked = session(site, &node.name)?.script("true").deadline(timeout);
         Ok::<_, ReconcileError>(asked.run().await.is_err().then(|| node.name.clone()))
     });
     let silent = try_on_nodes(asked).await?;
     Ok(silent.into_iter().flatten().collect())
+}
+
+/// Runs a script on a node, and returns its output.
+pub(super) async fn run_script(
+    site: &Site,
+    name: &NodeName,
+    script: impl Into<String>,
+) -> Result<String, ReconcileError> {
+    Ok(session(site, name)?.script(script).run().await?)
+}
+
+/// Returns the output of a quick script, or `None` if it fails or the node does not answer.
+pub(super) async fn try_script(site: &Site, name: &NodeName, script: &str) -> Option<String> {
+    let command = site.node(name)?.script(script);
+    command.deadline(ASK).run().await.ok()
+}
+
+/// Reads a text file on a node.
+pub(super) async fn read_text(
+    site: &Site,
+    name: &NodeName,
+    path: &str,
+) -> Result<String, ReconcileError> {
+    let content = session(site, name)?.read(path).await?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
+}
+
+/// A file to put on a node.
+pub(super) fn node_file(path: impl Into<Utf8PathBuf>, mode: u32, content: Vec<u8>) -> NodeFile {
+    NodeFile {
+        path: path.into(),
+        mode,
+        content,
+    }
+}
+
+/// The outcome of a step that knows whether it has changed anything.
+pub(super) fn changed_if(changed: bool) -> Outcome {
+    match changed {
+        true => Outcome::Changed,
+        false => Outcome::Unchanged,
+    }
 }
 
 /// Whether a script exits with status 0 on a node.
@@ -88,6 +133,16 @@ fn split_by_sizes(output: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
         rest = others;
     }
     rest.is_empty().then_some(contents)
+}
+
+/// Returns a client of the cluster's API, at its endpoint.
+pub(super) async fn connect_api(site: &Site) -> Result<Kubernetes, KubernetesError> {
+    Kubernetes::connect(&site.kubeconfig()).await
+}
+
+/// Lists the cluster's Nodes, without waiting for an API that is down.
+pub(super) async fn list_nodes(site: &Site) -> Result<Vec<NodeStatus>, KubernetesError> {
+    connect_api(site).await?.nodes().await
 }
 
 /// Returns a client of a node's own API server, bypassing the load balancer.

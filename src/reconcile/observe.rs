@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ReconcileError;
 use crate::actions::endpoint;
+use crate::lookup::{Domains, domains};
 use crate::observe::state::{Api, Inside, ObservedState};
 
 pub(super) use api::admin_lacks_permissions;
@@ -68,6 +69,11 @@ impl ObserveTimeouts {
             etcd: Duration::from_secs(2) * factor,
             api: Duration::from_secs(5),
         }
+    }
+
+    /// The timeouts for acting on a site.
+    pub(crate) fn of(site: &Site) -> Self {
+        Self::to_act(site.plan.driver)
     }
 
     /// Timeouts for `status`, where a user is waiting: short for dead nodes, but still long enough for slow ones.
@@ -153,7 +159,7 @@ pub async fn observe(
     kubernetes: Option<&Kubernetes>,
     timeouts: ObserveTimeouts,
 ) -> Result<ObservedState, ReconcileError> {
-    let domains: BTreeMap<_, _> = site.provider.nodes().await?.into_iter().collect();
+    let domains = domains(site).await?;
     let lost = CancellationToken::new();
     let (nodes, etcd, api) = futures::join!(
         nodes(site, &domains, timeouts),
@@ -192,7 +198,7 @@ pub async fn observe(
 
 /// Whether any node could answer for the API. The kernel takes three seconds to report an unreachable address. A server
 /// may be running even if `ssh` cannot reach it.
-fn may_answer(plan: &Plan, domains: &BTreeMap<NodeName, DomainState>) -> bool {
+fn may_answer(plan: &Plan, domains: &Domains) -> bool {
     let runs = |state: &DomainState| *state == DomainState::Running;
     domains.values().any(runs) || plan.nodes.iter().any(|node| node.kind().is_on_server())
 }
@@ -200,7 +206,7 @@ fn may_answer(plan: &Plan, domains: &BTreeMap<NodeName, DomainState>) -> bool {
 /// Observes every planned node that is running.
 async fn nodes(
     site: &Site,
-    domains: &BTreeMap<NodeName, DomainState>,
+    domains: &Domains,
     timeouts: ObserveTimeouts,
 ) -> BTreeMap<NodeName, Inside> {
     let running = site.plan.nodes.iter().filter_map(|node| {

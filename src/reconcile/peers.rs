@@ -42,8 +42,7 @@ use serde_json::Value;
 use self::images::{Images, Purpose};
 use self::substitution::Substitution;
 use crate::ReconcileError;
-use crate::actions::control_plane::ASK;
-use crate::lookup::session;
+use crate::lookup::{session, try_script};
 
 /// The directory of static pods.
 const MANIFESTS: &str = "/etc/kubernetes/manifests/";
@@ -199,13 +198,8 @@ pub(super) async fn find(site: &Site, node: &NodePlan, nodes: &[Value]) -> Vec<(
     all.truncate(CANDIDATES);
     let asked = all.into_iter().map(async |peer| {
         let script = script_file!("scripts/check-peer.sh").plain();
-        let output = site
-            .node(&peer.name)?
-            .script(script)
-            .deadline(ASK)
-            .run()
-            .await;
-        Some((peer, Facts::parse(&output.ok()?)))
+        let output = try_script(site, &peer.name, &script).await?;
+        Some((peer, Facts::parse(&output)))
     });
     join_all(asked).await.into_iter().flatten().collect()
 }

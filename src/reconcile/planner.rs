@@ -54,6 +54,7 @@ use refusal::{RefusalKind, ResetReason};
 pub(super) use rules::Decision;
 
 use regent_infra::provider::DomainState;
+use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 
 use crate::fingerprint;
@@ -71,6 +72,16 @@ pub struct Next {
 impl Next {
     fn refuse(&mut self, kind: RefusalKind<'_>) {
         self.refusals.push(kind.into());
+    }
+
+    /// Chooses the same action for each of these nodes.
+    fn act_on<'a>(
+        &mut self,
+        nodes: impl IntoIterator<Item = &'a NodePlan>,
+        action: fn(NodeName) -> Action,
+    ) {
+        let names = nodes.into_iter().map(|node| node.name.clone());
+        self.actions.extend(names.map(action));
     }
 
     /// Whether a refusal concerns the whole cluster, and so blocks every later rule.
@@ -99,11 +110,9 @@ pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &Observed
     } else {
         decision.apply_all(&facts);
     }
-    for Refusal { seen, mend, .. } in &mut decision.next.refusals {
-        (*seen, *mend) = (
-            wanted.layout.in_message(seen),
-            wanted.layout.in_message(mend),
-        );
+    for refusal in &mut decision.next.refusals {
+        refusal.seen = wanted.layout.in_message(&refusal.seen);
+        refusal.mend = wanted.layout.in_message(&refusal.mend);
     }
     decision
 }
@@ -148,8 +157,7 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
 /// Waits for kubeadm runs that an earlier `up` started.
 fn await_kubeadm(facts: &Facts<'_>, next: &mut Next) {
     let busy = facts.nodes().filter(|node| facts.at(node, Stage::Busy));
-    next.actions
-        .extend(busy.map(|node| Action::Await(node.name.clone())));
+    next.act_on(busy, Action::Await);
     // kubeadm may be waiting for the API at the control plane endpoint.
     if let (Some(ca), false) = (facts.authority(), next.actions.is_empty()) {
         balance(facts, ca, next);
@@ -233,8 +241,7 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
                 .filter(|_| node.kind().is_installed_by_regent());
             guest.is_some_and(|guest| !guest.has_files_of(node))
         });
-        next.actions
-            .extend(old.map(|node| Action::Configure(node.name.clone())));
+        next.act_on(old, Action::Configure);
         if !next.actions.is_empty() {
             return;
         }
@@ -248,8 +255,7 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
         }
         // The CA is created on the node that will run `kubeadm init`.
         let first = facts.control_plane().next();
-        next.actions
-            .extend(first.map(|node| Action::Authority(node.name.clone())));
+        next.act_on(first, Action::Authority);
         return;
     };
     // The connectivity check listens on the ports that haproxy and etcd will use.

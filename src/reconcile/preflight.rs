@@ -30,6 +30,7 @@ use regent_model::node_time;
 use regent_model::plan::{NodePlan, Plan};
 
 use crate::actions::setup;
+use crate::lookup::{connect_api, domains};
 use crate::{ReconcileError, Refusal};
 use scope::Scope;
 
@@ -136,7 +137,7 @@ pub(super) async fn check(
     operation: &Operation<'_>,
 ) -> Result<Report, ReconcileError> {
     let record = site.lab.record();
-    let domains = site.provider.nodes().await?.into_iter().collect();
+    let domains = domains(site).await?;
     let mut report = Report::default();
     let mut scope = Scope::of(operation, &record, &domains, &[]);
     if scope.is_empty() && !operation.may_find_outdated_nodes(&record) {
@@ -189,7 +190,7 @@ async fn connect(site: &Site, is_off: bool) -> Result<(Kubernetes, Vec<NodeStatu
         return Err("no node is running".to_owned());
     }
     let connected = async {
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let kubernetes = connect_api(site).await?;
         let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
         Ok((kubernetes, nodes))
     };

@@ -26,7 +26,9 @@ use crate::actions::{
     control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd,
     node_settings, renew, shell,
 };
-use crate::lookup::{api_server, holds, kept, planned, read_pki_files, session};
+use crate::lookup::{
+    api_server, holds, kept, node_file, planned, read_pki_files, run_script, session,
+};
 use crate::observe::state::kubeadm::{ETCD_CLIENT, whole};
 use crate::operations::adopted;
 
@@ -120,14 +122,8 @@ async fn member_with_ca(
             Err(error) => last = Some(error),
         }
     }
-    Err(last.map_or_else(
-        || {
-            ReconcileError::Mismatch(
-                "no control-plane node has fully joined the cluster".to_owned(),
-            )
-        },
-        Into::into,
-    ))
+    let none = "no control-plane node has fully joined the cluster";
+    Err(last.map_or_else(|| ReconcileError::Mismatch(none.to_owned()), Into::into))
 }
 
 /// Returns the cluster's CA certificate (PEM), preferably from a fully joined node.
@@ -154,18 +150,8 @@ pub(crate) async fn read_ca(site: &Site) -> Result<Vec<u8>, ReconcileError> {
 pub(crate) async fn create_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let arguments = &format!("init phase certs ca --config {CONFIG}");
     let config = init_config(site, node, &random_secrets()?)?;
-    kubeadm::run(
-        site,
-        node,
-        Invocation {
-            what: "kubeadm init phase certs ca",
-            arguments,
-            then: None,
-            config,
-            api: None,
-        },
-    )
-    .await
+    let run = Invocation::new("kubeadm init phase certs ca", arguments, config);
+    kubeadm::run(site, node, run).await
 }
 
 /// Whether a cluster was initialized on the node: it has etcd data or, with an external etcd, an API server manifest.
@@ -249,13 +235,8 @@ pub(crate) fn addressed(
 /// this run's joins.
 pub(crate) async fn create_join_secrets(site: &Site) -> Result<JoinSecrets, ReconcileError> {
     let member = serving(site).await?;
-    let created = session(site, &member)?
-        .script(format!(
-            "kubeadm token create --ttl {}m",
-            site.plan.token_minutes()
-        ))
-        .run()
-        .await?;
+    let create = format!("kubeadm token create --ttl {}m", site.plan.token_minutes());
+    let created = run_script(site, &member, create).await?;
     let token = Token::try_from(created.trim().to_owned()).map_err(|why| {
         ReconcileError::Mismatch(format!("{member}: kubeadm token create: {why}"))
     })?;
@@ -270,13 +251,7 @@ pub(crate) async fn create_join_secrets(site: &Site) -> Result<JoinSecrets, Reco
         "init phase upload-certs --upload-certs --skip-certificate-key-print --config {CONFIG}"
     );
     let config = init_config(site, &member, &secrets)?;
-    let run = Invocation {
-        what: "kubeadm init phase upload-certs",
-        arguments,
-        then: None,
-        config,
-        api: None,
-    };
+    let run = Invocation::new("kubeadm init phase upload-certs", arguments, config);
     kubeadm::run(site, &member, run).await?;
     join_secrets(site, secrets.token, Some(secrets.certificate_key)).await
 }
@@ -358,11 +333,7 @@ pub(crate) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u8>) -> NodeFil
         Some("key") => 0o600,
         _ => 0o644,
     };
-    NodeFile {
-        path,
-        mode,
-        content,
-    }
+    node_file(path, mode, content)
 }
 
 /// Copies the shared certificates and keys from a joined node. They pass only through regent's memory.

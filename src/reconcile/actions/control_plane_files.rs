@@ -1,7 +1,7 @@
 //! Copies files that a cluster's owner has put on its nodes to a node that joins.
 
 use camino::Utf8Path;
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::config::ExtraArgs;
@@ -10,7 +10,7 @@ use regent_model::plan::Layout;
 
 use crate::ReconcileError;
 use crate::actions::control_plane;
-use crate::lookup::session;
+use crate::lookup::{connect_api, run_script, session};
 use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// Copies the host files that the existing API servers read to a joining control-plane node. kubeadm configures the
@@ -24,7 +24,7 @@ pub(crate) async fn copy_control_plane_files(
     if site.plan.adopted().next().is_none() && !flags.any(|value| value.starts_with('/')) {
         return Ok(());
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let mut paths = retry(|| kubernetes.read_by_servers()).await?;
     paths.extend(custom_pki_files(&site.plan.layout, &site.plan.extra_args));
     if paths.is_empty() {
@@ -33,7 +33,7 @@ pub(crate) async fn copy_control_plane_files(
     let member = control_plane::member(site).await?;
     // A link's target may be in a volume that no flag names.
     let linked = script_file!("../scripts/list-link-targets.sh").with(&paths);
-    let linked = session(site, &member)?.script(linked).run().await?;
+    let linked = run_script(site, &member, linked).await?;
     paths.extend(extra_link_targets(&site.plan.layout, &linked, &paths));
     let relative = paths.iter().map(|path| path.trim_start_matches('/'));
     let pack = script_file!("../scripts/pack-host-paths.sh").with(relative);

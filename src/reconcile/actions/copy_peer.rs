@@ -5,7 +5,7 @@ mod images;
 
 use std::collections::BTreeSet;
 
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::provider::HostSettings;
 use regent_infra::site::Site;
@@ -18,7 +18,7 @@ use serde_json::Value;
 use self::configuration::{Amendment, PATCHES};
 use crate::ReconcileError;
 use crate::actions::{host, kubeadm};
-use crate::lookup::session;
+use crate::lookup::{connect_api, domains, node_file, run_script, session};
 use crate::peers::images::Purpose;
 use crate::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
 
@@ -55,8 +55,7 @@ pub(crate) async fn installation(
 
 /// Whether the node only needs starting. The peers' packages may no longer suit it then.
 async fn is_installed(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
-    let mut nodes = site.provider.nodes().await?.into_iter();
-    Ok(nodes.any(|(name, _)| name == node.name))
+    Ok(domains(site).await?.contains_key(&node.name))
 }
 
 /// A joining node's peer, as it is now.
@@ -71,7 +70,7 @@ impl Source {
         if !peers::applies(site, node) {
             return Ok(None);
         }
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let kubernetes = connect_api(site).await?;
         let cluster = retry(|| Cluster::read(&kubernetes)).await?;
         let found = peers::find(site, node, &cluster.nodes).await;
         let copy = PeerCopy::read(site, &site.plan, &cluster, Server::Node(node), &found).await?;
@@ -145,14 +144,15 @@ impl Source {
         let mut modules = Vec::from_iter(copy.modules.iter().cloned());
         modules.retain(|it| has.contains(&is_available(it)));
         if !modules.is_empty() {
-            files.push(text_file(MODULES, 0o644, modules.join("\n") + "\n"));
+            let text = modules.join("\n") + "\n";
+            files.push(node_file(MODULES, 0o644, text.into()));
         }
         for extra in &replica.extra_pods {
             let text = extra
                 .original
                 .clone()
                 .map_or_else(|| yaml::to_string(&extra.pod), Ok)?;
-            files.push(text_file(&extra.path, 0o600, text));
+            files.push(node_file(&extra.path, 0o600, text.into()));
         }
         host::push(site, &node.name, &files).await?;
         let paths = &replica.paths;
@@ -174,7 +174,7 @@ impl Source {
                 .then(|| "restart:containerd".to_owned()),
         );
         let activate = script_file!("../scripts/activate-peer-settings.sh").with(steps);
-        session(site, &node.name)?.script(activate).run().await?;
+        run_script(site, &node.name, activate).await?;
         if !kept.is_empty() {
             site.events.warn(format!(
                 "{} keeps these files of its server, which differ on {}: {}",
@@ -304,12 +304,4 @@ pub(crate) async fn for_missing_pods(
 /// The shell command that removes the patches after kubeadm has run. They may contain secrets.
 pub(crate) fn remove_patches() -> String {
     format!("rm -rf {PATCHES}")
-}
-
-fn text_file(path: &str, mode: u32, text: String) -> NodeFile {
-    NodeFile {
-        path: path.into(),
-        mode,
-        content: text.into_bytes(),
-    }
 }

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use regent_clients::kubernetes::{
-    API_RETRY_TIMEOUT, KubeadmSettings, Kubernetes, KubernetesError, retry,
-};
+use regent_clients::kubernetes::{API_RETRY_TIMEOUT, KubeadmSettings, KubernetesError, retry};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::{Event, chain};
@@ -25,6 +23,7 @@ use crate::actions::{
 };
 use crate::control_loop::{Outcome, ReconcileTarget};
 use crate::failpoint::{self, Moment};
+use crate::lookup::connect_api;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::OpenedBackup;
@@ -56,8 +55,8 @@ const API_RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 /// Observes the whole site, with the timeouts of a run that changes it.
 pub(crate) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
     // The observation reports a broken kubeconfig itself.
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.ok();
-    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+    let kubernetes = connect_api(site).await.ok();
+    let timeouts = ObserveTimeouts::of(site);
     observe(site, kubernetes.as_ref(), timeouts).await
 }
 
@@ -143,7 +142,7 @@ impl<'a> Reconciler<'a> {
             || lookup::known(self.site, node).is_ok_and(|plan| plan.kind().is_host());
         match keeps_disk {
             true => Ok(()),
-            false => preflight::guard_disk(self.site, &self.kubernetes().await?, node).await,
+            false => preflight::guard_disk(self.site, &connect_api(self.site).await?, node).await,
         }
     }
 
@@ -154,7 +153,7 @@ impl<'a> Reconciler<'a> {
             // Until the first `up` has finished there may be no API yet.
             None => unless_api_is_down(self.check_removable(node).await)?,
         }
-        let kubernetes = self.kubernetes().await.ok();
+        let kubernetes = connect_api(self.site).await.ok();
         membership::remove(self.site, kubernetes.as_ref(), node).await
     }
 
@@ -197,7 +196,8 @@ impl<'a> Reconciler<'a> {
         let mint = async || {
             // Lets a CoreDNS pod start on each node as it joins. An adopted cluster's add-ons are changed only if they
             // keep it unhealthy.
-            if let (None, Ok(kubernetes)) = (site.plan.adopted().next(), self.kubernetes().await) {
+            let api = connect_api(self.site).await;
+            if let (None, Ok(kubernetes)) = (site.plan.adopted().next(), api) {
                 let _ = addons::ensure(&self.site.plan, &kubernetes).await;
             }
             control_plane::create_join_secrets(site).await
@@ -211,11 +211,6 @@ impl<'a> Reconciler<'a> {
         let _ = self.join_secrets(others).await;
     }
 
-    /// A client of the cluster's API.
-    async fn kubernetes(&self) -> Result<Kubernetes, ReconcileError> {
-        Ok(Kubernetes::connect(&self.site.kubeconfig()).await?)
-    }
-
     async fn dispatch(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         let site = self.site;
         let done = match action {
@@ -224,7 +219,7 @@ impl<'a> Reconciler<'a> {
             Action::Load(node) => images::load(site, node).await,
             Action::Await(node) => kubeadm::wait(site, node).await,
             Action::AwaitEtcd(nodes) => membership::await_etcd(site, nodes).await,
-            Action::AwaitApi => membership::await_api(site, &self.kubernetes().await?).await,
+            Action::AwaitApi => membership::await_api(site, &connect_api(site).await?).await,
             Action::SetAside(node) => {
                 force_new_cluster::set_aside(site, node, &self.lost, self.backup.is_some()).await
             }
@@ -263,20 +258,20 @@ impl<'a> Reconciler<'a> {
             }
             Action::Reset(node) => membership::reset(site, node).await,
             Action::DeleteNode(node) => {
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 node_settings::remember(site, &kubernetes, node).await?;
                 membership::delete_node(site, &kubernetes, node).await
             }
             Action::Remove(node) | Action::Release(node) => self.remove(node).await,
             Action::Drain(node) => {
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 // This includes an adopted node: it keeps its disk, but pods that need its data could not run anywhere.
                 unless_api_is_down(preflight::guard_disk(site, &kubernetes, node).await)?;
                 endpoint_reachability::check_not_needed(site, node).await?;
                 drain::drain(site, &kubernetes, node).await
             }
             Action::Stay(node) => {
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 Ok(retry(|| kubernetes.stay(node.as_str())).await?)
             }
             Action::Connectivity => connectivity::check(site).await,
@@ -292,21 +287,21 @@ impl<'a> Reconciler<'a> {
             Action::Save(node) => endpoint::save(site, node).await,
             Action::Certify(node) => endpoint::certify(site, node).await,
             Action::Repoint(node) => endpoint::repoint(site, node).await,
-            Action::Endpoint => endpoint::announce(site, &self.kubernetes().await?).await,
+            Action::Endpoint => endpoint::announce(site, &connect_api(site).await?).await,
             Action::Configuration => {
                 let told = KubeadmSettings::of(&site.plan)?;
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 Ok(retry(|| kubernetes.tell(&told, &site.plan)).await?)
             }
             Action::Upgrade(node) => {
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 let upgrade = in_place::upgrade(site, &kubernetes, self.image, node, &self.files);
                 Box::pin(upgrade).await
             }
             Action::Reconfigure(node) => {
                 Box::pin(reconfigure::reconfigure(site, self.image, node)).await
             }
-            Action::Addons => addons::upgrade(site, self.image, &self.kubernetes().await?).await,
+            Action::Addons => addons::upgrade(site, self.image, &connect_api(site).await?).await,
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,
             Action::FoundEtcd(node) => external_etcd::bootstrap(site, node).await,
             Action::JoinEtcd(node) => external_etcd::join(site, node).await,
@@ -318,26 +313,26 @@ impl<'a> Reconciler<'a> {
             Action::Kubelet(node) => membership::start_kubelet(site, node).await,
             Action::Register(node) => {
                 node_settings::inherit(site, node).await?;
-                membership::register(site, &self.kubernetes().await?, node).await
+                membership::register(site, &connect_api(site).await?, node).await
             }
             Action::Mark(node) => {
                 node_settings::inherit(site, node).await?;
                 membership::mark(site, node).await
             }
-            Action::Label(node) => labels::label(site, &self.kubernetes().await?, node).await,
+            Action::Label(node) => labels::label(site, &connect_api(site).await?, node).await,
             Action::Settle => self.settle().await,
             Action::InstallAddons => {
-                let kubernetes = self.kubernetes().await?;
+                let kubernetes = connect_api(site).await?;
                 Box::pin(super::install_addons::reconcile(site, &kubernetes)).await
             }
-            Action::Manifests => manifests::apply(site, &self.kubernetes().await?).await,
+            Action::Manifests => manifests::apply(site, &connect_api(site).await?).await,
         };
         done.map(|()| action.outcome())
     }
 
     /// Sets the number of CoreDNS replicas right after `kubeadm init`, so that each pod starts as its node joins.
     async fn configure_addons_early(&self) -> Result<(), ReconcileError> {
-        let kubernetes = self.kubernetes().await?;
+        let kubernetes = connect_api(self.site).await?;
         let started = Instant::now();
         // The load balancer has yet to see the API server. Joining nodes would wait for that too.
         while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
@@ -352,7 +347,7 @@ impl<'a> Reconciler<'a> {
         let timeouts = Capabilities::of(&self.site.plan).timeouts;
         let started = Instant::now();
         let mut last = Vec::new();
-        if let Ok(kubernetes) = self.kubernetes().await {
+        if let Ok(kubernetes) = connect_api(self.site).await {
             Box::pin(node_settings::release_joined(self.site, &kubernetes)).await;
         }
         loop {
@@ -376,7 +371,7 @@ impl<'a> Reconciler<'a> {
                 });
             }
             // A failed request is repeated in the next iteration.
-            let kubernetes = self.kubernetes().await?;
+            let kubernetes = connect_api(self.site).await?;
             let _ = addons::ensure(&self.site.plan, &kubernetes).await;
             if missing != last {
                 let what = missing.join("; ");

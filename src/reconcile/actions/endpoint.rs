@@ -17,7 +17,7 @@ use regent_model::wait;
 
 use crate::ReconcileError;
 use crate::actions::{endpoint_reachability, renew, shell};
-use crate::lookup::{planned, session};
+use crate::lookup::{planned, run_script, session};
 use crate::observe::observe_etcd;
 
 /// The pause between two requests to a load balancer.
@@ -92,7 +92,7 @@ pub(crate) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
 /// running API server always has a certificate. It loads the new one within half a second.
 pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let prepare = script_file!("../scripts/prepare-staging-pki.sh").with([ASIDE]);
-    session(site, node)?.script(prepare).run().await?;
+    run_script(site, node, prepare).await?;
     renew::certify(site, node).await
 }
 
@@ -137,7 +137,7 @@ pub(crate) async fn repoint(site: &Site, node: &NodeName) -> Result<(), Reconcil
         &own_server,
     ]);
     let script = shell::with_prelude(&[FOLLOW], &repoint);
-    session(site, node)?.script(script).run().await?;
+    run_script(site, node, script).await?;
     Ok(())
 }
 

@@ -11,7 +11,7 @@
 use std::net::Ipv4Addr;
 
 use regent_clients::etcd;
-use regent_clients::kubernetes::{Kubernetes, NodeStatus};
+use regent_clients::kubernetes::NodeStatus;
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
@@ -20,6 +20,7 @@ use regent_model::plan::{NodePlan, Plan};
 
 use crate::actions::external_etcd::ADD_LEARNER_TIMEOUT;
 use crate::actions::kubeadm::CONFIG;
+use crate::lookup::list_nodes;
 
 /// The phases of `kubeadm join` before and after `etcd-join`.
 const EARLIER_PHASES: &str = "preflight,control-plane-prepare,check-etcd,kubelet-start";
@@ -39,10 +40,7 @@ pub(crate) fn arguments_before_etcd() -> String {
 /// Whether a joining node's kubelet may use the other API servers until its own is ready. False if the API does not
 /// answer.
 pub(crate) async fn kubelet_may_use_endpoint(site: &Site) -> bool {
-    let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
-        return false;
-    };
-    let nodes = kubernetes.nodes().await;
+    let nodes = list_nodes(site).await;
     nodes.is_ok_and(|nodes| is_harmless(site.plan.kubernetes, &nodes))
 }
 

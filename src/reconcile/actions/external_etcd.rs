@@ -5,8 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use camino::Utf8PathBuf;
-use regent_clients::etcd::{self, Client, Consistency, Identity, Member};
+use regent_clients::etcd::{self, Client, Consistency, Member};
 use regent_infra::node::NodeFile;
 use regent_infra::site::Site;
 use regent_model::event::chain;
@@ -18,7 +17,7 @@ use regent_model::wait;
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{control_plane, etcd_data, etcd_patch, shell};
-use crate::lookup::{kept, planned, session};
+use crate::lookup::{kept, node_file, planned, session};
 use crate::observe::{ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix};
 
 /// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
@@ -43,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 pub(crate) async fn bootstrap(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     control_plane::refuse_second_cluster(site, node).await?;
     start_member(site, node, Origin::Bootstraps).await?;
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
     let at = etcd::client_address(planned(site, node)?.address);
     let leads = async || match client.status(at).await {
         Ok(status) if status.leader != 0 => Ok(()),
@@ -58,7 +57,7 @@ pub(crate) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
     let plan = planned(site, node)?;
     Box::pin(etcd_patch::before_join(site, node)).await?;
     copy_ca(site, node).await?;
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
+    let client = client(site, ObserveTimeouts::of(site).api).await?;
     let peer = etcd::peer_url(plan.address);
     let members = until(node, ADD_LEARNER_TIMEOUT, async || {
         add_learner(site, &client, node, &peer).await
@@ -78,24 +77,12 @@ pub(crate) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
         )
         .collect();
     start_member(site, node, Origin::Joins(&cluster.join(","))).await?;
-    promote_learner(site, &client, node, own).await
-}
-
-/// Promotes the node's learner to a voting member. etcd refuses that until the learner has caught up.
-async fn promote_learner(
-    site: &Site,
-    client: &Client,
-    node: &NodeName,
-    member_id: u64,
-) -> Result<(), ReconcileError> {
-    until(node, CATCH_UP_TIMEOUT, async || {
-        let other = other_member(site, node).await?;
-        client
-            .promote(other, member_id)
-            .await
-            .map_err(|error| chain(&error))
-    })
-    .await
+    // etcd refuses this until the learner has caught up.
+    let promote = async || {
+        let promoted = client.promote(other_member(site, node).await?, own).await;
+        promoted.map_err(|error| chain(&error))
+    };
+    until(node, CATCH_UP_TIMEOUT, promote).await
 }
 
 /// Adds the node as a learner unless etcd lists it already. Returns all members.
@@ -159,11 +146,8 @@ pub(crate) async fn start_member(
     node: &NodeName,
     origin: Origin<'_>,
 ) -> Result<(), ReconcileError> {
-    let (plan, planned, secrets) = (
-        &site.plan,
-        planned(site, node)?,
-        control_plane::random_secrets()?,
-    );
+    let (plan, planned) = (&site.plan, planned(site, node)?);
+    let secrets = control_plane::random_secrets()?;
     let joined = match origin {
         Origin::Joins(cluster) => Some(cluster),
         Origin::Bootstraps | Origin::Kept { .. } => None,
@@ -191,28 +175,13 @@ async fn copy_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
         let source = session(site, &other.name)?;
         match futures::try_join!(source.read(&paths[0]), source.read(&paths[1])) {
             Ok((certificate, key)) => {
-                return push_private(site, node, &paths, [certificate, key]).await;
+                let files = private_files(&paths, [certificate, key]);
+                return Ok(session(site, node)?.push(&files).await?);
             }
             Err(error) => last = error.into(),
         }
     }
     Err(last)
-}
-
-/// Writes files that only root can read.
-async fn push_private<const N: usize>(
-    site: &Site,
-    node: &NodeName,
-    paths: &[String; N],
-    contents: [Vec<u8>; N],
-) -> Result<(), ReconcileError> {
-    let file = |(path, content): (&String, Vec<u8>)| NodeFile {
-        path: Utf8PathBuf::from(path),
-        mode: 0o600,
-        content,
-    };
-    let files: Vec<_> = paths.iter().zip(contents).map(file).collect();
-    Ok(session(site, node)?.push(&files).await?)
 }
 
 /// Gives a control-plane node the client credentials for an external etcd. Does nothing if etcd is stacked.
@@ -223,20 +192,17 @@ pub(crate) async fn copy_client_credentials(
     if !node.external_etcd {
         return Ok(());
     }
-    let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
-    let Identity {
-        authority,
-        certificate,
-        key,
-    } = credentials(site, timeout).await?;
-    let contents = [authority, certificate, key];
-    push_private(
-        site,
-        &node.name,
-        &site.plan.layout.etcd_client_files(),
-        contents,
-    )
-    .await
+    let timeout = ObserveTimeouts::of(site).node;
+    let identity = credentials(site, timeout).await?;
+    let contents = [identity.authority, identity.certificate, identity.key];
+    let files = private_files(&site.plan.layout.etcd_client_files(), contents);
+    Ok(session(site, &node.name)?.push(&files).await?)
+}
+
+/// Files that only root can read.
+fn private_files<const N: usize>(paths: &[String; N], contents: [Vec<u8>; N]) -> Vec<NodeFile> {
+    let file = |(path, content)| node_file(path, 0o600, content);
+    paths.iter().zip(contents).map(file).collect()
 }
 
 /// Refuses to initialize a cluster in a pre-existing etcd that already has data under the cluster's prefix.

@@ -169,7 +169,7 @@ async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
     let asked = session(site, node)
         .ok()?
         .script(etcd::ask_on_node("/readyz"));
-    let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
+    let timeout = ObserveTimeouts::of(site).node;
     let output = asked.deadline(timeout).output().await.ok()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     match output.status {

@@ -28,15 +28,10 @@ const REASON: usize = 400;
 
 /// Loads the archives that the node does not have.
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
-    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
-    let seen = look::at(
-        session(site, name)?,
-        planned(site, name)?,
-        &site.plan,
-        timeouts,
-    )
-    .await;
-    let addons = site.plan.addon_archives(planned(site, name)?);
+    let timeouts = ObserveTimeouts::of(site);
+    let (session, node) = (session(site, name)?, planned(site, name)?);
+    let seen = look::at(session, node, &site.plan, timeouts).await;
+    let addons = site.plan.addon_archives(node);
     let mut overwritten = BTreeSet::new();
     for archive in site.plan.images.iter().chain(addons) {
         // If two archives have an image of the same name, the later one counts, as on a new node.

@@ -1,6 +1,5 @@
 //! Runs `kubeadm init` on the first control-plane node, or the phases that an interrupted one has left.
 
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::Site;
 use regent_model::config::CertificateMode;
 use regent_model::name::NodeName;
@@ -14,7 +13,7 @@ use crate::actions::control_plane::{
 };
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
-use crate::lookup::{holds, planned};
+use crate::lookup::{connect_api, holds, planned};
 
 /// The phases that start the node's pods, and those that need the API.
 const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
@@ -100,9 +99,6 @@ fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
 
 /// See [`Founded::needless`](regent_clients::kubernetes::Founded::needless). Empty if the API does not answer.
 async fn completed_phases(site: &Site) -> Vec<&'static str> {
-    let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
-        return Vec::new();
-    };
-    let founded = kubernetes.founded().await;
+    let founded = async { connect_api(site).await?.founded().await }.await;
     founded.map_or_else(|_| Vec::new(), |founded| founded.needless())
 }

@@ -17,7 +17,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_data::WITHOUT_LOG;
 use crate::actions::force_new_cluster::KEEP;
 use crate::actions::shell;
-use crate::lookup::{holds, known, session};
+use crate::lookup::{holds, known, run_script, session};
 
 /// Limits a whole kubeadm run. kubeadm limits each of its own waits: 2 minutes for the control plane and for each etcd
 /// call, and 1 minute for the others (see `render::kubeadm`).
@@ -42,6 +42,19 @@ pub(crate) struct Invocation<'a> {
     pub(crate) config: String,
     /// The address of the node's own API server, if kubelet is about to start it and wait for it.
     pub(crate) api: Option<Ipv4Addr>,
+}
+
+impl<'a> Invocation<'a> {
+    /// A command that nothing follows, and that starts no API server.
+    pub(crate) fn new(what: &'static str, arguments: &'a str, config: String) -> Self {
+        Self {
+            what,
+            arguments,
+            then: None,
+            config,
+            api: None,
+        }
+    }
 }
 
 /// kubeadm's configuration file. It is in `/run`, so its secrets do not survive a reboot.
@@ -157,7 +170,7 @@ async fn check_status(
     let tail = format!(
         "sed {LOG_FILTER} /var/log/regent/kubeadm.log 2>/dev/null | tail -n {LOG_TAIL_LINES}"
     );
-    let mut log = session(site, node)?.script(tail).run().await?;
+    let mut log = run_script(site, node, tail).await?;
     log.push_str(&String::from_utf8_lossy(&output.stderr));
     let path = site.lab.paths().failures();
     let whole = match failure::keep(&path, &format!("{node}: {what}"), &log) {

@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use camino::Utf8PathBuf;
 use futures::future::join_all;
-use regent_infra::node::{NodeFile, script_file};
+use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 use regent_model::node_time;
@@ -15,7 +14,7 @@ use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
 use crate::actions::{control_plane, shell};
-use crate::lookup::{known, session};
+use crate::lookup::{known, node_file, session};
 use crate::observe::health;
 use crate::observe::{ObserveTimeouts, look};
 
@@ -97,13 +96,8 @@ pub async fn endpoint_holders(site: &Site) -> Vec<NodeName> {
 pub(crate) async fn balance(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let ca = control_plane::read_ca(site).await?;
     let (node, session) = (known(site, name)?, session(site, name)?);
-    session
-        .push(&[NodeFile {
-            path: Utf8PathBuf::from(Balancer::of(&node).ca),
-            mode: 0o644,
-            content: ca,
-        }])
-        .await?;
+    let ca = node_file(Balancer::of(&node).ca, 0o644, ca);
+    session.push(&[ca]).await?;
     let script = reload(&site.plan, &node);
     session.script(script).run().await?;
     Ok(())

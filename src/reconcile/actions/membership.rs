@@ -19,7 +19,7 @@ use regent_model::wait;
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, Spare};
 use crate::actions::{control_plane, etcd_data, load_balancer};
-use crate::lookup::{kept, known, leaving, planned, session};
+use crate::lookup::{kept, known, leaving, planned, run_script, session};
 use crate::observe::state::{Etcd, Stage};
 use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
 use crate::operations::{adopted, backup};
@@ -63,7 +63,7 @@ pub(crate) async fn remove_etcd_member(
             etcd::peer_url(other.address) != *peer && seen.takes_changes(&other.name)
         });
         let other = other.ok_or_else(|| kept(node, "no other member answers"))?;
-        let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
+        let client = client(site, ObserveTimeouts::of(site).api).await?;
         if let (true, Some(going), Some(to)) = (seen.leads(member), going, seen.member(other)) {
             // If this fails, the others elect a leader a second after the removal.
             let at = etcd::client_address(going.address);
@@ -85,18 +85,19 @@ pub(crate) async fn remove_etcd_member(
 /// Whether kubeadm is running on the node or has joined it since the planner's observation. A kubeadm can outlive an
 /// earlier run. The next observation sees the result.
 async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
-    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
-    let seen = look::at(session(site, &node.name)?, node, &site.plan, timeouts).await;
-    Ok(
-        seen.is_ok_and(|observed| match observed.kubeadm.stage(node) {
-            Stage::Blank | Stage::Partial => false,
-            Stage::Busy => true,
-            Stage::Whole => {
-                let ours = observed.ca == kubernetes::trusted(&site.kubeconfig());
-                ours && observed.ended().next().is_none()
-            }
-        }),
-    )
+    let timeouts = ObserveTimeouts::of(site);
+    let Ok(observed) = look::at(session(site, &node.name)?, node, &site.plan, timeouts).await
+    else {
+        return Ok(false);
+    };
+    Ok(match observed.kubeadm.stage(node) {
+        Stage::Blank | Stage::Partial => false,
+        Stage::Busy => true,
+        Stage::Whole => {
+            let ours = observed.ca == kubernetes::trusted(&site.kubeconfig());
+            ours && observed.ended().next().is_none()
+        }
+    })
 }
 
 /// Removes what kubeadm left on a node. If that may include etcd data, a quorum of other members must confirm now that
@@ -186,7 +187,7 @@ pub(crate) async fn remove(
         .as_ref()
         .filter(|plan| plan.kind().is_installed_by_regent());
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
-        let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+        let timeouts = ObserveTimeouts::of(site);
         let look = etcd_data::check_superseded(site, node, &seen);
         match timeouts.heard(plan.address, DISK_READ_TIMEOUT, look).await {
             Some(Err(kept @ ReconcileError::Kept { .. })) => return Err(kept),
@@ -264,7 +265,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts the node's kubelet, and with it its static pods.
 pub(crate) async fn start_kubelet(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let script = script_file!("../scripts/start-kubelet.sh").plain();
-    session(site, node)?.script(script).run().await?;
+    run_script(site, node, script).await?;
     Ok(())
 }
 
@@ -297,7 +298,7 @@ pub(crate) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
     let on = control_plane::member(site).await?;
     let script =
         script_file!("../scripts/mark-control-plane-node.sh").with([node.as_str(), CONTROL_PLANE]);
-    session(site, &on)?.script(script).run().await?;
+    run_script(site, &on, script).await?;
     Ok(())
 }
 

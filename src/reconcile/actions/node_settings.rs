@@ -18,7 +18,7 @@ use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
 use regent_model::wait;
 
 use crate::actions::serving;
-use crate::lookup::planned;
+use crate::lookup::{connect_api, list_nodes, planned};
 use crate::{Outcome, ReconcileError};
 
 /// The interval of checks for a joining node's Node.
@@ -45,8 +45,7 @@ pub(crate) async fn remember_before_init(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let nodes = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
-    remember_from(site, nodes.await.unwrap_or_default(), node)
+    remember_from(site, list_nodes(site).await.unwrap_or_default(), node)
 }
 
 fn remember_from(
@@ -81,7 +80,7 @@ pub(crate) async fn inherit(site: &Site, node: &NodeName) -> Result<(), Reconcil
     if let Some(settings) = of_container(site, planned(site, node)?) {
         return record(site, node, settings);
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let nodes = retry(|| kubernetes.nodes()).await;
     let nodes = nodes.unwrap_or_else(|error| {
         site.events.warn(format!(
@@ -99,10 +98,7 @@ pub(super) async fn inherit_all(
     site: &Site,
     workers: &BTreeSet<NodeName>,
 ) -> Result<(), ReconcileError> {
-    let nodes = Kubernetes::connect(&site.kubeconfig())
-        .await?
-        .nodes()
-        .await?;
+    let nodes = list_nodes(site).await?;
     let new = site.plan.workers();
     let new = new.filter(|it| workers.contains(&it.name) && pending(site, &it.name).is_none());
     let (mut shared, mut all) = (None, Vec::new());
@@ -224,7 +220,7 @@ pub(crate) async fn while_joining(
     node: &NodeName,
     join: impl Future<Output = Result<(), ReconcileError>>,
 ) -> Result<(), ReconcileError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let early = pending(site, node).and_then(LabelsAndTaints::before_marking);
     let apply_early = async {
         if let Some(early) = &early {
@@ -314,7 +310,7 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
 /// Applies all pending settings, reports what added nodes lack, and makes sure that kubelets serve. Nodes that are not Ready keep their entries
 /// for a later run.
 pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let mut registered = Vec::new();
     let (record, plan) = (site.lab.record(), site.plan.indexed());
     let converted = record.converting.map(|it| it.from);

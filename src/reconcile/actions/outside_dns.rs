@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
@@ -11,6 +11,7 @@ use regent_model::wait;
 use serde_json::json;
 
 use super::addons::{self, COREDNS};
+use crate::lookup::connect_api;
 use crate::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(300);
@@ -27,7 +28,7 @@ pub(crate) async fn ensure(
     if !egress && !switched {
         return Ok(Outcome::Unchanged);
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let patched = retry(|| addons::patch_corefile(plan, &kubernetes)).await?;
     if !patched && !switched {
         return Ok(Outcome::Unchanged);

@@ -1,8 +1,7 @@
 //! Restores etcd from a backup when no node has its data.
 
-use camino::Utf8PathBuf;
 use regent_clients::etcd::peer_url;
-use regent_infra::node::{NodeFile, script_file};
+use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 
@@ -10,7 +9,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_data::WITHOUT_LOG;
 use crate::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
 use crate::actions::{control_plane, kubeadm, shell};
-use crate::lookup::{kept, planned, session};
+use crate::lookup::{kept, node_file, planned, session};
 use crate::observe::observe_etcd;
 use crate::operations::adopted;
 use crate::operations::backup::OpenedBackup;
@@ -39,11 +38,7 @@ pub(crate) async fn recover(
     }
     control_plane::refuse_second_cluster(site, node).await?;
     let peer = peer_url(planned(site, node)?.address);
-    let snapshot = NodeFile {
-        path: Utf8PathBuf::from(SNAPSHOT),
-        mode: 0o600,
-        content: backup.snapshot.clone(),
-    };
+    let snapshot = node_file(SNAPSHOT, 0o600, backup.snapshot.clone());
     let files: Vec<_> = backup.keys.iter().cloned().chain([snapshot]).collect();
     session(site, node)?.push(&files).await?;
     let flags = new_cluster_flags(backup.about.revision);

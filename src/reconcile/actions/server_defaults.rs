@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::dispatch::Reconciler;
 use crate::control_loop::ReconcileTarget as _;
-use crate::lookup::session;
+use crate::lookup::{changed_if, connect_api, read_text, run_script};
 use crate::observe::state::kubeadm::KUBELET;
 use crate::{Action, Outcome, ReconcileError};
 
@@ -30,13 +30,11 @@ pub(crate) async fn ensure(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErr
     if site.plan.connect != Connect::Machines || site.lab.record().is_adopted() {
         return Ok(Outcome::Unchanged);
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let protected = protect_disks(run, &kubernetes).await?;
     let has_hosts = site.plan.hosts().next().is_some();
-    match (has_hosts && open_node_ports(&kubernetes).await?) || protected {
-        true => Ok(Outcome::Changed),
-        false => Ok(Outcome::Unchanged),
-    }
+    let opened = has_hosts && open_node_ports(&kubernetes).await?;
+    Ok(changed_if(opened || protected))
 }
 
 /// The script that pins a container node's images. Host nodes get theirs pinned when they are imported.
@@ -62,16 +60,13 @@ async fn protect_disks(
     };
     let (mut changed, mut is_complete) = (false, true);
     for node in plan.nodes.iter().filter(|node| node.joins()) {
-        let (name, session) = (&node.name, session(site, &node.name)?);
-        let own = session.read(KUBELET).await?;
-        let Some(own) = without_lab_settings(plan, &String::from_utf8_lossy(&own)) else {
+        let name = &node.name;
+        let own = read_text(site, name, KUBELET).await?;
+        let Some(own) = without_lab_settings(plan, &own) else {
             continue;
         };
         let protect = script_file!("../scripts/protect-disk.sh").with([own]);
-        let full = session
-            .script(pin_images(plan, node) + &protect)
-            .run()
-            .await?;
+        let full = run_script(site, name, pin_images(plan, node) + &protect).await?;
         if full.trim().is_empty() {
             site.events.note(format!(
                 "{name}: the kubelet now deletes unused images and evicts pods before the disk is full"

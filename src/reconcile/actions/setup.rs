@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use regent_infra::fault;
-use regent_infra::node::{NodeFile, ScriptFile, script_file};
+use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::provider::{Boot, Capabilities, NodeMedia};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 use regent_model::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
-use regent_model::plan::render;
 use regent_model::plan::render::backup::TIMER;
 use regent_model::plan::render::libvirt::Accelerator;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
+use regent_model::plan::{PlannedFile, render};
 use regent_store::image::NodeImage;
 
 use crate::actions::host;
-use crate::lookup::{known, planned, session, unknown_node};
+use crate::lookup::{changed_if, known, node_file, planned, session, unknown_node};
 use crate::{Outcome, ReconcileError, fingerprint};
 
 /// Three times a container's boot time on a busy host. A virtual machine with KVM also boots within it.
@@ -63,10 +63,7 @@ pub(crate) async fn start(
             // The node may have been frozen in a snapshot for days.
             fault::set_clock(session, site.plan.driver).await?;
         }
-        return Ok(match started || healed {
-            true => Outcome::Changed,
-            false => Outcome::Unchanged,
-        });
+        return Ok(changed_if(started || healed));
     };
     let console = site.provider.console(name).await;
     Err(match console {
@@ -168,15 +165,8 @@ pub(crate) async fn configure(
 ) -> Result<(), ReconcileError> {
     let node = planned(site, name)?;
     let session = session(site, name)?;
-    let files: Vec<_> = node
-        .files
-        .iter()
-        .map(|file| NodeFile {
-            path: file.path.clone(),
-            mode: file.mode,
-            content: file.content.clone().into_bytes(),
-        })
-        .collect();
+    let file = |it: &PlannedFile| node_file(&it.path, it.mode, it.content.clone().into());
+    let files: Vec<_> = node.files.iter().map(file).collect();
     if node.kind() == NodeKind::Host {
         host::add_tools(site, image, node).await?;
     } else if node.kind().has_regent_image() && has_backup_timer(node) {

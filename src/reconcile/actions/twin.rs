@@ -1,11 +1,12 @@
 //! Adapts a cluster's restored data to its twin: removes what depends on the real servers, and replaces the encryption
 //! key for Secrets.
 
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::derive::twin_name;
 
+use crate::lookup::connect_api;
 use crate::operations::rotate::reencrypt;
 use crate::{ReconcileError, defragment};
 
@@ -13,7 +14,7 @@ use crate::{ReconcileError, defragment};
 /// lab's; kube-proxy and kubeadm's configuration, which need binaries and files of the real servers; and Nodes that
 /// have other names in the twin. Labels and taints are kept.
 pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     retry(|| kubernetes.forget_servers()).await?;
     for node in retry(|| kubernetes.nodes()).await? {
         let name = node.name.clone();
@@ -37,7 +38,7 @@ pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
 pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), ReconcileError> {
     let (events, encrypted) = (&site.events, !site.plan.secrets().is_none());
     if deleted {
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let kubernetes = connect_api(site).await?;
         let count = kubernetes.delete_secrets().await?;
         events.note(format!("Secrets deleted in the twin: {count}"));
     }

@@ -11,6 +11,7 @@ use regent_model::wait;
 
 use crate::Action;
 use crate::actions::{addons, node_settings};
+use crate::lookup::connect_api;
 
 /// The interval of checks for the new Nodes. Their pods are checked half as often.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -65,7 +66,7 @@ impl WorkerJoins {
         if together.is_empty() && !has_joined {
             return;
         }
-        let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
+        let Ok(kubernetes) = connect_api(site).await else {
             return;
         };
         let is_together = !together.is_empty();

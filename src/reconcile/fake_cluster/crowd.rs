@@ -10,7 +10,6 @@ use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::{Node, pool};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -21,6 +20,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::bench::Bench;
 use crate::actions::addons;
+use crate::lookup::connect_api;
 
 /// A healthy cluster with many workers.
 pub(super) struct Crowd {
@@ -68,7 +68,7 @@ impl Crowd {
         }
         pool::share_connections(site.plan.workers().map(|node| &site.nodes[&node.name]));
         site.lab.brought_to(&site.plan).unwrap();
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let kubernetes = connect_api(&site).await.unwrap();
         addons::ensure(&site.plan, &kubernetes).await.unwrap();
         Self {
             site,

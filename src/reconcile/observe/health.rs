@@ -86,7 +86,7 @@ impl Check {
 /// Observes the cluster and runs every check, in dependency order. Also returns the reachable nodes whose files have
 /// changed since `up` wrote them.
 pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<NodeName>) {
-    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+    let timeouts = ObserveTimeouts::of(site);
     match observe(site, Some(kubernetes), timeouts).await {
         Ok(observed) => {
             let changed = changed(&site.plan, &observed);

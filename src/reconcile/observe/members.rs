@@ -70,7 +70,7 @@ pub(crate) async fn below(
     path: &str,
     limit: u64,
 ) -> Result<Vec<KeyValue>, ReconcileError> {
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
+    let client = client(site, ObserveTimeouts::of(site).api).await?;
     let [from, to] = etcd::below(path);
     let mut last = ReconcileError::Mismatch("etcd has no members".to_owned());
     for (_, at) in site.plan.members() {
@@ -111,7 +111,7 @@ async fn pages(
 
 /// Observes only etcd, skipping the members on the nodes `but`. Actions call this before they remove anything.
 pub(crate) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
-    let timeout = ObserveTimeouts::to_act(site.plan.driver).etcd;
+    let timeout = ObserveTimeouts::of(site).etcd;
     let mut asked = members(site);
     asked.retain(|(node, _)| !but.contains(&node));
     match client(site, timeout).await {

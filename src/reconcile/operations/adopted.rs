@@ -2,8 +2,8 @@
 
 use std::net::SocketAddrV4;
 
-use regent_clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, retry, trusted};
-use regent_infra::node::{NodeFile, script_file};
+use regent_clients::kubernetes::{NodeStatus, certificate_ended, retry, trusted};
+use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 use regent_model::plan::{ImageArchive, NodePlan, Plan};
@@ -11,7 +11,7 @@ use regent_model::plan::{ImageArchive, NodePlan, Plan};
 use crate::actions::control_plane::is_foreign;
 use crate::actions::endpoint_reachability::TRIES;
 use crate::actions::{control_plane, in_place, node_settings};
-use crate::lookup::{known, session};
+use crate::lookup::{connect_api, known, run_script, session};
 use crate::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
 
 /// The directory for binaries that regent lends a node during a backup, a restore or an upgrade. `/run` may be mounted
@@ -34,15 +34,6 @@ pub(crate) async fn lend(
         in_place::give(site, &image, node, name, &format!("{LENT}/{name}")).await?;
     }
     Ok(())
-}
-
-/// An executable file in [`LENT`].
-pub(crate) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
-    NodeFile {
-        path: format!("{LENT}/{name}").into(),
-        mode: 0o700,
-        content,
-    }
 }
 
 /// Makes `etcdutl` available to a script. A host node borrows it until the script exits.
@@ -139,12 +130,7 @@ pub(crate) async fn check_gone(
     })?;
     let script = format!("place={}/{}{TRIES}", place.ip(), place.port());
     let from = control_plane::member(site).await?;
-    match session(site, &from)?
-        .script(script)
-        .run()
-        .await?
-        .contains("closed")
-    {
+    match run_script(site, &from, script).await?.contains("closed") {
         true => Ok(()),
         false => Err(refused(
             "still listens",
@@ -169,15 +155,10 @@ pub(crate) async fn is_elsewhere(site: &Site, node: &NodePlan) -> Result<bool, R
 pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::member(site).await?;
     spare_proxy(site, &first).await?;
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let mut gone = retry(|| kubernetes.nodes()).await?;
-    let is_planned = |name: &str| {
-        site.plan
-            .nodes
-            .iter()
-            .any(|node| node.name.as_str() == name)
-    };
-    gone.retain(|node| node.control_plane && !is_planned(&node.name));
+    let plan = site.plan.indexed();
+    gone.retain(|node| node.control_plane && plan.named(&node.name).is_none());
     if !gone.is_empty() {
         node_settings::inherit(site, &first).await?;
     }
@@ -198,7 +179,7 @@ pub(crate) async fn supports_preloaded_proxy(site: &Site) -> Result<bool, Reconc
     if sources == [regent_model::config::Source::Upstream] {
         return Ok(true);
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     Ok(retry(|| kubernetes.proxies_by_nftables()).await?)
 }
 
@@ -214,7 +195,7 @@ pub(crate) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), Reco
         return Ok(());
     }
     let script = script_file!("../scripts/remove-preloaded-images.sh").with(own);
-    session(site, node)?.script(script).run().await?;
+    run_script(site, node, script).await?;
     Ok(())
 }
 

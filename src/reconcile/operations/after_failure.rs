@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use regent_clients::kubernetes::{Kubernetes, Leaving, NodeStatus, retry_within};
+use regent_clients::kubernetes::{Leaving, NodeStatus, retry_within};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::plan::Plan;
 
 use crate::ReconcileError;
+use crate::lookup::connect_api;
 use crate::observe::observe_etcd;
 use crate::observe::state::Etcd;
 
@@ -36,7 +37,7 @@ pub(crate) async fn clean_up_on_error<T>(
 
 /// Takes back regent's own cordons, and returns the Nodes as they are then.
 async fn uncordon(site: &Site) -> Result<Vec<NodeStatus>, ReconcileError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
     // The drain of a control-plane node ends by stopping its kubelet, so that node could run no pod.
     let can_run_pods = |node: &&NodeStatus| match node.leaving {

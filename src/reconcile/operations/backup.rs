@@ -21,7 +21,7 @@ use regent_model::sha256::Sha256;
 
 use crate::ReconcileError;
 use crate::actions::control_plane;
-use crate::lookup::{known, planned, session};
+use crate::lookup::{known, node_file, planned, run_script, session};
 use crate::operations::adopted::{self, LENT};
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
@@ -109,10 +109,7 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     let session = session(site, node)?;
     match check(site, name, archive) {
         Ok(kubernetes) => {
-            session
-                .script(prune(&site.plan.layout, cluster, plan, name))
-                .run()
-                .await?;
+            run_script(site, node, prune(&site.plan.layout, cluster, plan, name)).await?;
             backup.kubernetes = kubernetes;
             Ok(backup)
         }
@@ -143,7 +140,7 @@ async fn command(
     };
     adopted::lend(site, node, lacking).await?;
     let script = script_for(&site.plan.layout, &site.plan.cluster, &[], plan);
-    let script = adopted::lent("backup", script.into());
+    let script = node_file(format!("{LENT}/backup"), 0o700, script.into());
     let session = session(site, node)?;
     session.push(&[script]).await?;
     let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now check");
@@ -217,19 +214,15 @@ pub(crate) async fn back_up_before_removal(site: &Site, node: &NodeName) {
     if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() || keeps_them {
         return;
     }
-    let said = match make(site, Some(node)).await {
-        Ok((other, _)) => {
-            format!("{other} has made a backup, because those on {node} are deleted with the node")
-        }
-        Err(error) => {
-            let why = chain(&error);
-            let said = format!(
-                "the backups on {node} are deleted with the node, and no other node could make one: {why}"
-            );
-            return site.events.warn(said);
-        }
-    };
-    site.events.note(said);
+    match make(site, Some(node)).await {
+        Ok((other, _)) => site.events.note(format!(
+            "{other} has made a backup, because those on {node} are deleted with the node"
+        )),
+        Err(error) => site.events.warn(format!(
+            "the backups on {node} are deleted with the node, and no other node could make one: {}",
+            chain(&error)
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -51,8 +51,9 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         ));
     }
     let seen = observe_etcd(site, &[]).await;
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
-    let Some(leader) = leader(site, &seen).filter(|_| seen.quorum) else {
+    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    let leader = site.plan.etcd_nodes().find(|node| seen.is_led_by(node));
+    let Some(leader) = leader.filter(|_| seen.quorum) else {
         return Err(refused(None, "etcd has no quorum"));
     };
     let newest = seen
@@ -77,11 +78,6 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
     }
     let alarms = client.disarm(client_address(leader.address)).await?;
     Ok((done, alarms))
-}
-
-fn leader<'a>(site: &'a Site, seen: &Etcd) -> Option<&'a NodePlan> {
-    let leads = |node: &&NodePlan| seen.member(node).is_some_and(|member| seen.leads(member));
-    site.plan.etcd_nodes().find(leads)
 }
 
 /// Defragments one member, if the others have a quorum without it.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regent_clients::kubernetes::{API_RETRY_TIMEOUT, Kubernetes};
+use regent_clients::kubernetes::API_RETRY_TIMEOUT;
 use regent_infra::provider::{Boot, Capabilities};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -16,6 +16,7 @@ use crate::actions::{etcd_patch, in_place};
 use crate::control_loop::{
     Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,
 };
+use crate::lookup::list_nodes;
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::replace::{self, recreate};
 use crate::operations::{reconfiguration, recreation, rotate, upgrade};
@@ -289,8 +290,7 @@ async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
     if others.is_empty() {
         return others;
     }
-    let known = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
-    let Ok(known) = known.await else {
+    let Ok(known) = list_nodes(site).await else {
         return Vec::new();
     };
     others.retain(|name| known.iter().all(|node| node.name != name.as_str()));

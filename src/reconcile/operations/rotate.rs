@@ -17,14 +17,14 @@ pub use service_account_key::rotate_service_account_key_with;
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(crate) use trust::trust;
 
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
 use crate::failpoint::{self, Moment};
-use crate::lookup::session;
+use crate::lookup::{connect_api, session};
 use crate::operations::adopted;
 
 /// Returns the next list of key numbers for all control-plane nodes, given each node's list. The first key writes.
@@ -97,15 +97,11 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
             ));
         }
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let there = retry(|| kubernetes.nodes()).await?;
     let mut unnamed: Vec<_> = there.into_iter().map(|node| node.name).collect();
-    unnamed.retain(|name| {
-        site.plan
-            .nodes
-            .iter()
-            .all(|node| node.name.as_str() != name)
-    });
+    let plan = site.plan.indexed();
+    unnamed.retain(|name| plan.named(name).is_none());
     match unnamed.is_empty() {
         true => Ok(()),
         false => Err(refused(

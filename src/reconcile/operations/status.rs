@@ -118,7 +118,7 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
         .as_ref()
         .is_ok_and(|observed| etcd_may_be_slow(&site.plan, observed))
     {
-        let etcd = ObserveTimeouts::to_act(site.plan.driver).etcd;
+        let etcd = ObserveTimeouts::of(site).etcd;
         seen = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
     }
     match seen {
@@ -131,13 +131,12 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
 /// or a reachable node's member did not answer. On a busy host, a healthy member can take that long.
 fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
     let etcd = &observed.etcd;
-    let answering = etcd.voters().filter(|member| etcd.answers(member)).count();
     let silent = |node: &NodePlan| {
         let member = etcd.member(node);
         observed.guest(&node.name).is_some() && member.is_some_and(|member| !etcd.answers(member))
     };
     let missing = !etcd.quorum || plan.etcd_nodes().any(silent);
-    missing && answering > etcd.voters().count() / 2
+    missing && etcd.can_agree()
 }
 
 pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {

@@ -12,9 +12,7 @@ pub(crate) use obstacles::{obstacles, obstacles_now};
 use std::time::Duration;
 
 use camino::Utf8Path;
-use regent_clients::kubernetes::{
-    KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, retry_within,
-};
+use regent_clients::kubernetes::{KubeadmSettings, KubernetesError, NodeStatus, retry_within};
 use regent_infra::lab::LockFile;
 use regent_infra::node::Command;
 use regent_infra::provider::{Boot, Capabilities};
@@ -31,7 +29,7 @@ use regent_store::image::NodeImage;
 
 use crate::actions::control_plane::ASK;
 use crate::actions::{addons, in_place, setup};
-use crate::lookup::session;
+use crate::lookup::{connect_api, session};
 use crate::{ReconcileError, Refusal};
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -63,10 +61,7 @@ pub(crate) async fn warn_if_cluster_is_newer(site: &Site, wanted: &Plan) {
     if wanted.hosts().next().is_none() || record.plan.is_none() || record.is_upgraded_by(wanted) {
         return;
     }
-    let read = async {
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-        kubernetes.cluster_configuration().await
-    };
+    let read = async { connect_api(site).await?.cluster_configuration().await };
     let Ok(Ok(configuration)) = node_time::timeout(QUICK_REQUEST, read).await else {
         return;
     };
@@ -167,7 +162,7 @@ pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, Reconci
     let Some(image) = record.image.filter(|_| !record.earlier.is_empty()) else {
         return Ok(Left::default());
     };
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let nodes = retry_within(timeout, || kubernetes.nodes()).await?;
     let wanted = site.plan.kubernetes;
     let settings_changed = |node: &NodePlan| {
@@ -254,7 +249,7 @@ pub(crate) async fn images_of_addons(
         return Ok(Vec::new());
     }
     let ask = async || {
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let kubernetes = connect_api(site).await?;
         let by_nftables = kubernetes.proxies_by_nftables().await?;
         Ok::<_, KubernetesError>((kubernetes.founded().await?, by_nftables))
     };

@@ -66,16 +66,11 @@ pub(crate) fn unmet(
     let unmet = requirements
         .into_iter()
         .filter(|it| !own.contains(&it.question));
-    let gaps = unmet.filter_map(
-        |Requirement {
-             question,
-             gap,
-             always,
-         }| {
-            let refuses = gap.refuses && peer.contains(&question);
-            (always || peer.contains(&question)).then_some(Gap { refuses, ..gap })
-        },
-    );
+    let gaps = unmet.filter_map(|it| {
+        let peer_has = peer.contains(&it.question);
+        let refuses = it.gap.refuses && peer_has;
+        (it.always || peer_has).then_some(Gap { refuses, ..it.gap })
+    });
     gaps.collect()
 }
 

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::facts::{items, text};
 use super::static_pods::container_words;
+use crate::lookup::node_file;
 use crate::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// The most bytes and files that are copied from one path. A credential provider's binary has some 50 MB.
@@ -229,12 +230,7 @@ pub(super) fn parse(output: &str) -> (Vec<PeerFile>, Vec<String>) {
         let mode = u32::from_str_radix(parts.next()?, 8).ok()? & 0o777;
         let owner = Some(parts.next()?.to_owned()).filter(|it| it != "0:0");
         let content = STANDARD.decode(parts.next()?).ok()?;
-        let path = parts.next()?.into();
-        let file = NodeFile {
-            path,
-            mode,
-            content,
-        };
+        let file = node_file(parts.next()?, mode, content);
         Some(PeerFile { file, owner })
     };
     let large = output.lines().filter_map(|it| it.strip_prefix("large "));

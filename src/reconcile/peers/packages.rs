@@ -9,6 +9,7 @@ use regent_model::name::NodeName;
 
 use super::Gap;
 use super::facts::Facts;
+use crate::lookup::node_file;
 
 /// The packages in Kubernetes' repositories. The first two must have the cluster's version.
 const NAMES: [&str; 5] = [
@@ -81,11 +82,8 @@ impl Packages {
                 path.set_file_name(format!("regent-{}", path.file_name().unwrap_or_default()));
             }
             let has_password = text.contains('@') || text.contains("password");
-            packages.files.push(NodeFile {
-                path,
-                mode: if has_password { 0o600 } else { 0o644 },
-                content: text.into_bytes(),
-            });
+            let mode = if has_password { 0o600 } else { 0o644 };
+            packages.files.push(node_file(path, mode, text.into()));
         }
         if packages.files.is_empty() {
             return Err(refused(format!(

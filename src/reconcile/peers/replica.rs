@@ -18,6 +18,7 @@ use super::kubelet::Kubelet;
 use super::static_pods::{self, COMPONENTS, Versions, configured_flags, words};
 use super::substitution::{Substitution, has_word, is_own};
 use super::{Cluster, Gap, MANIFESTS, Pair, units};
+use crate::lookup::node_file;
 
 /// The modules of kube-proxy's IPVS mode (`pkg/proxy/ipvs/README.md`), without that of its scheduler.
 const IPVS: [&str; 2] = ["ip_vs", "nf_conntrack"];
@@ -160,11 +161,7 @@ impl Replica {
     }
 
     fn generate(&mut self, path: String, text: String) {
-        self.generated.push(NodeFile {
-            path: path.into(),
-            mode: 0o600,
-            content: text.into_bytes(),
-        });
+        self.generated.push(node_file(path, 0o600, text.into()));
     }
 
     /// Returns the pods of the new control-plane node. `rendered` has kubeadm's manifests from that node, and `changing`

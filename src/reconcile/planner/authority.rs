@@ -153,8 +153,7 @@ impl<'a> Facts<'a> {
 /// Replaces a kubeconfig that points to [another cluster's API](Facts::api_is_other_cluster).
 pub(super) fn fetch_own_kubeconfig(facts: &Facts<'_>, next: &mut Next) {
     let source = facts.healthy_control_plane();
-    next.actions
-        .extend(source.map(|node| Action::Kubeconfig(node.name.clone())));
+    next.act_on(source, Action::Kubeconfig);
 }
 
 /// Refuses if nothing shows which of two clusters is the lab's. The user must decide, because the other cluster's nodes

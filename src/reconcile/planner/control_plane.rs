@@ -46,8 +46,7 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
         let unreachable =
             unreachable.filter(|node| facts.guest(node).is_none() && run.gives_up(&node.name));
         let machines = unreachable.filter(|node| facts.observed.domains.contains_key(&node.name));
-        next.actions
-            .extend(machines.map(|node| Action::SetAside(node.name.clone())));
+        next.act_on(machines, Action::SetAside);
     }
     if facts.data_may_be_hidden() {
         return;
@@ -74,8 +73,7 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
     }
     if run.backup && next.actions.is_empty() && next.refusals.is_empty() {
         let first = facts.control_plane().next();
-        next.actions
-            .extend(first.map(|node| Action::Recover(node.name.clone())));
+        next.act_on(first, Action::Recover);
     }
 }
 

@@ -120,8 +120,7 @@ pub(super) fn switch_clients(facts: &Facts<'_>, next: &mut Next) {
     let mut workers = facts.with(NodeRole::Worker);
     let elsewhere =
         workers.find(|node| facts.at(node, Stage::Whole) && !uses_endpoint(facts, node));
-    next.actions
-        .extend(elsewhere.map(|node| Action::Repoint(node.name.clone())));
+    next.act_on(elsewhere, Action::Repoint);
 }
 
 /// Whether every observed client uses the planned endpoint, including nodes that failed in this run.

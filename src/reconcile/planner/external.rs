@@ -73,8 +73,7 @@ pub(super) fn repair_api_servers(facts: &Facts<'_>, next: &mut Next) {
         client_certificate.is_some()
             && guest.is_some_and(|guest| guest.etcd_client.as_ref() != client_certificate)
     });
-    next.actions
-        .extend(other.map(|node| Action::Renew(node.name.clone())));
+    next.act_on(other, Action::Renew);
 }
 
 /// Describes the evidence that a cluster has written to an external etcd that regent manages.
@@ -92,8 +91,7 @@ pub(super) fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
     if is_new && next.refusals.is_empty() && !facts.ca_node_unreachable() {
         // Condition 4: if the first node failed, another one would create a second cluster.
         let first = facts.with(role).next().filter(|node| node.number == 1);
-        next.actions
-            .extend(first.map(|node| Action::FoundEtcd(node.name.clone())));
+        next.act_on(first, Action::FoundEtcd);
     }
 }
 

@@ -36,8 +36,7 @@ impl Facts<'_> {
 /// Starts the workers that have waited for `kubeadm init`.
 pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
     let late = facts.nodes().filter(|node| facts.boots_late(node));
-    next.actions
-        .extend(late.map(|node| Action::Start(node.name.clone())));
+    next.act_on(late, Action::Start);
 }
 
 #[cfg(test)]

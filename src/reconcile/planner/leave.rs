@@ -95,8 +95,7 @@ pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
         .leaving()
         .filter(|node| node.has_member() && facts.observed.domain(&node.name) == DomainState::Off)
         .filter(|node| !given_up.contains(&node.name));
-    next.actions
-        .extend(off.map(|node| Action::Start(node.name.clone())));
+    next.act_on(off, Action::Start);
 }
 
 /// Nodes that are neither planned nor recorded. An unfinished `up` created them.

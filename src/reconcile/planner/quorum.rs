@@ -8,7 +8,7 @@ use regent_model::plan::NodePlan;
 use super::control_plane::{await_etcd, is_blank, restore};
 use super::lost::give_up_command;
 use super::refusal::QuorumLoss;
-use super::{Action, Facts, Next, Refusal, RefusalKind, leave};
+use super::{Action, Facts, Next, RefusalKind, leave};
 use crate::observe::state::Stage;
 
 /// Handles an etcd that has data, on the nodes `holders`, but no quorum.
@@ -186,10 +186,7 @@ fn continue_without(
     };
     let survivor = survivor(facts, others).filter(answers);
     if run.backup {
-        let (machines, refusal) = from_backup(facts, holders, survivor);
-        next.actions.extend(machines);
-        next.refusals.extend(refusal);
-        return;
+        return from_backup(facts, next, holders, survivor);
     }
     let survivor = survivor.filter(|_| !lost.is_empty());
     match survivor {
@@ -240,30 +237,21 @@ fn command_for(facts: &Facts<'_>, lost: &[&str]) -> String {
 /// that has data.
 fn from_backup(
     facts: &Facts<'_>,
+    next: &mut Next,
     holders: &[&NodePlan],
     survivor: Option<&NodePlan>,
-) -> (Vec<Action>, Option<Refusal>) {
+) {
     if let Some(survivor) = survivor {
         let data = &describe_data(facts, survivor);
-        return (
-            Vec::new(),
-            Some(RefusalKind::DataIsNewerThanBackup { data }.into()),
-        );
+        return next.refuse(RefusalKind::DataIsNewerThanBackup { data });
     }
-    let unnamed: Vec<_> = holders
-        .iter()
-        .map(|node| &node.name)
-        .filter(|name| !facts.observed.run.lost.contains(*name))
-        .collect();
-    if !unnamed.is_empty() {
-        let names: Vec<_> = unnamed.iter().map(|name| name.as_str()).collect();
-        let refusal = RefusalKind::BackupWouldReplaceData { nodes: &names };
-        return (Vec::new(), Some(refusal.into()));
+    let names = holders.iter().map(|node| &node.name);
+    let mut unnamed: Vec<_> = names.clone().map(NodeName::as_str).collect();
+    unnamed.retain(|name| !is_named(facts, name));
+    match unnamed.is_empty() {
+        true => next.actions.extend(names.cloned().map(Action::SetAside)),
+        false => next.refuse(RefusalKind::BackupWouldReplaceData { nodes: &unnamed }),
     }
-    let machines = holders
-        .iter()
-        .map(|node| Action::SetAside(node.name.clone()));
-    (machines.collect(), None)
 }
 
 /// The fully joined node with the newest etcd data, by the raft term and index that its member reports.

@@ -16,6 +16,7 @@ use super::scope::Scope;
 use super::{API_RETRY, Concern, Finding, PAUSE, RECOVERY};
 use crate::ReconcileError;
 use crate::error::refuse;
+use crate::lookup::connect_api;
 
 /// The wait for a webhook whose pod is only being replaced.
 const WEBHOOK_RESTART: Duration = Duration::from_secs(3);
@@ -159,12 +160,7 @@ pub async fn require_for_rotation(site: &Site, rotation: Rotation) -> Result<(),
     let writes = match rotation {
         Rotation::Authorities => vec![DryRun::update("update cluster-info", CLUSTER_INFO)],
         Rotation::SecretsKey => {
-            let listed = async {
-                Kubernetes::connect(&site.kubeconfig())
-                    .await?
-                    .secret_rewrites()
-                    .await
-            };
+            let listed = async { connect_api(site).await?.secret_rewrites().await };
             // An interrupted rotation may be what keeps the API from answering, and must be able to resume.
             listed.await.unwrap_or_default()
         }

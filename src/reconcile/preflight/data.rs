@@ -16,10 +16,11 @@ use regent_model::name::NodeName;
 use regent_model::plan::{IndexedPlan, Plan};
 use tokio::sync::OnceCell;
 
-use super::scope::{Disk, Domains, Scope};
+use super::scope::{Disk, Scope};
 use super::{Concern, Finding};
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
+use crate::lookup::{Domains, domains};
 use crate::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
@@ -37,8 +38,7 @@ struct Check<'a> {
 
 impl Check<'_> {
     async fn is_running(&self, node: &NodeName) -> bool {
-        let list =
-            || async { Domains::from_iter(self.site.provider.nodes().await.unwrap_or_default()) };
+        let list = || async { domains(self.site).await.unwrap_or_default() };
         self.domains.get_or_init(list).await.get(node) == Some(&DomainState::Running)
     }
 }
@@ -161,7 +161,7 @@ async fn paths_with_files(
     let command = site
         .node(node)?
         .command([&["sh", "-c", HAS_FILES, "sh"], mounts].concat());
-    let deadline = ASK.max(ObserveTimeouts::to_act(site.plan.driver).node);
+    let deadline = ASK.max(ObserveTimeouts::of(site).node);
     let output = command.stdin(input).deadline(deadline).run().await.ok()?;
     Some(output.lines().map(str::to_owned).collect())
 }

@@ -10,9 +10,8 @@ use regent_model::config::KubernetesVersion;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 
+use crate::lookup::Domains;
 use crate::operations::{reconfiguration, recreation, upgrade};
-
-pub(super) type Domains = BTreeMap<NodeName, DomainState>;
 
 /// What the user asked for.
 #[derive(Debug, Clone)]

@@ -10,8 +10,8 @@ use regent_model::plan::{NodeKind, NodePlan};
 
 use super::scope::Scope;
 use super::{Concern, Finding};
-use crate::actions::control_plane::ASK;
 use crate::actions::endpoint_reachability;
+use crate::lookup::try_script;
 use crate::{ReconcileError, Refusal};
 
 /// The space for a version's binaries and images, in MiB. It is also the reserve next to a copy of etcd's data.
@@ -90,13 +90,7 @@ async fn is_needed(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Findi
 /// None if the node does not answer: the operation reports that itself.
 async fn lacks_space(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Option<Finding> {
     let script = script_file!("../scripts/print-upgrade-space.sh").plain();
-    let output = site
-        .node(&node.name)?
-        .script(script)
-        .deadline(ASK)
-        .run()
-        .await
-        .ok()?;
+    let output = try_script(site, &node.name, &script).await?;
     // The only member keeps a copy of its data.
     let copies_data = node.has_member() && scope.wanted.etcd_nodes().count() == 1;
     let (free, needed) = space(&output, copies_data)?;

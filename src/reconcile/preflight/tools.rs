@@ -8,7 +8,7 @@ use regent_model::plan::{NodePlan, NodeRole};
 
 use super::scope::Scope;
 use super::{Concern, Finding};
-use crate::actions::control_plane::ASK;
+use crate::lookup::try_script;
 
 /// A program, and the package that has it on Debian and on the RHEL family.
 type Tool = (&'static str, &'static str);
@@ -101,16 +101,12 @@ pub(super) async fn failing<'a>(
     words: impl Iterator<Item = &'a str>,
 ) -> Vec<String> {
     let words = quoted(words);
-    let Some(session) = site.node(node).filter(|_| !words.is_empty()) else {
+    if words.is_empty() {
         return Vec::new();
-    };
+    }
     let script = format!(
         r#"for word in {words}; do {test} "$word" >/dev/null || printf '%s\n' "$word"; done"#
     );
-    let output = session.script(script).deadline(ASK).run().await;
-    output
-        .unwrap_or_default()
-        .lines()
-        .map(str::to_owned)
-        .collect()
+    let output = try_script(site, node, &script).await.unwrap_or_default();
+    output.lines().map(str::to_owned).collect()
 }

@@ -7,7 +7,7 @@ use regent_model::fan_out::try_on_nodes;
 use regent_store::image::NodeImage;
 
 use crate::ReconcileError;
-use crate::lookup::session;
+use crate::lookup::run_script;
 
 /// The last minor version of Kubernetes in which upstream's kube-proxy may crash on them.
 const LAST_AFFECTED: u16 = 35;
@@ -23,7 +23,7 @@ pub(super) async fn delete_during_rollout(
     let nodes = site.plan.nodes.iter().filter(|node| node.joins());
     let prepared = nodes.map(async |node| {
         let script = script_file!("../../scripts/delete-proxy-tables-on-exit.sh").plain();
-        Ok(session(site, &node.name)?.script(script).run().await?)
+        run_script(site, &node.name, script).await
     });
     try_on_nodes(prepared).await.map(drop)
 }

@@ -7,7 +7,7 @@ use regent_model::config::yaml;
 use regent_model::plan::Plan;
 use serde_json::{Map, Value, json};
 
-use super::text_file;
+use crate::lookup::node_file;
 use crate::peers::{MergedPod, document};
 
 /// The patches of one join. kubeadm applies them in the order of their paths: those of `cluster.yaml`, then the peer's
@@ -139,7 +139,7 @@ impl<'a> Amendment<'a> {
 }
 
 fn patch_file(stage: &str, name: &str, text: String) -> NodeFile {
-    text_file(&format!("{PATCHES}/{stage}/{name}"), 0o600, text)
+    node_file(format!("{PATCHES}/{stage}/{name}"), 0o600, text.into())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::{give, needed_images};
 use crate::ReconcileError;
 use crate::actions::{addons, images};
-use crate::lookup::{holds, session};
+use crate::lookup::{connect_api, holds, run_script};
 use crate::operations::adopted;
 
 const UPSTREAM: &str = "registry.k8s.io";
@@ -40,7 +40,7 @@ pub(super) async fn fetch_images(site: &Site, image: &NodeImage) -> Result<(), R
     if !prefers_registry(site) || site.plan.hosts().next().is_none() {
         return Ok(());
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let hosts = site.plan.hosts();
     try_on_nodes(hosts.map(|node| provide(site, &kubernetes, image, node))).await?;
     Ok(())
@@ -57,7 +57,7 @@ pub(super) async fn provide(
     let founded = retry(|| kubernetes.founded()).await?;
     let mut missing = static_pod_images(&image::references(site.plan.kubernetes)?, &stored, node);
     missing.extend(addons::outdated(&site.plan, &founded.addons).into_values());
-    let present = session(site, &node.name)?.script(LIST).run().await?;
+    let present = run_script(site, &node.name, LIST).await?;
     let is_present = |name: &str| present.lines().any(|line| line == name);
     missing.retain(|name| !is_present(name));
     if missing.is_empty() {

@@ -14,7 +14,7 @@ use regent_store::image::NodeImage;
 use super::{give, refuse_if_rejected};
 use crate::actions::kubeadm;
 use crate::error::refuse;
-use crate::lookup::session;
+use crate::lookup::{run_script, session};
 use crate::operations::adopted::LENT;
 use crate::{ReconcileError, Refusal};
 
@@ -85,7 +85,7 @@ pub(super) async fn try_new_kubelet(
     let why = try_kubelet(site, node, &kubelet, &[]).await?;
     refuse_if_rejected(site, node, "the node's kubelet settings", why.as_deref())?;
     let other = script_file!("../../scripts/print-other-kubelet.sh").plain();
-    let other = session(site, name)?.script(other).run().await?;
+    let other = run_script(site, name, other).await?;
     let refusals = other.lines().map(|started| {
         let problem = format!(
             "kubelet.service starts {started}, but regent replaces the kubelet in root's PATH"

@@ -10,8 +10,8 @@ use regent_model::plan::{NodePlan, Plan};
 use regent_store::image::NodeImage;
 
 use super::give;
-use crate::actions::control_plane::ASK;
 use crate::error::refuse;
+use crate::lookup::try_script;
 use crate::operations::adopted::LENT;
 use crate::{ReconcileError, Refusal};
 
@@ -61,10 +61,10 @@ fn judge(said: &str, kubernetes: KubernetesVersion) -> Verdict {
 }
 
 async fn verdict(site: &Site, node: &NodePlan, kubernetes: KubernetesVersion) -> Verdict {
-    let Some(session) = site.node(&node.name).filter(|_| node.kind().is_host()) else {
+    if !node.kind().is_host() {
         return Verdict::Keep;
-    };
-    let said = session.script(ASK_NODE).deadline(ASK).run().await;
+    }
+    let said = try_script(site, &node.name, ASK_NODE).await;
     judge(&said.unwrap_or_default(), kubernetes)
 }
 

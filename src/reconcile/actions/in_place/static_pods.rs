@@ -14,7 +14,7 @@ use super::{cluster_images, etcd_topology, give, refuse_if_rejected};
 use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm;
-use crate::lookup::session;
+use crate::lookup::{node_file, read_text, session};
 use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::operations::adopted::LENT;
 
@@ -99,11 +99,7 @@ pub(super) async fn merge_and_try(
 }
 
 fn private(path: String, text: String) -> NodeFile {
-    NodeFile {
-        path: path.into(),
-        mode: 0o600,
-        content: text.into(),
-    }
+    node_file(path, 0o600, text.into())
 }
 
 /// Lets the old and the new kubeadm render their static pods. Both get the same configuration, so its gaps do not
@@ -148,8 +144,7 @@ pub(in crate::actions) async fn read(
     node: &NodePlan,
     path: &str,
 ) -> Result<(String, Value), ReconcileError> {
-    let text = session(site, &node.name)?.read(path).await?;
-    let text = String::from_utf8_lossy(&text).into_owned();
+    let text = read_text(site, &node.name, path).await?;
     let no_pod = |why: &str| ReconcileError::Mismatch(format!("{}: {path}: {why}", node.name));
     let documents = yaml::documents(&text);
     let documents =

@@ -3,7 +3,6 @@
 //! A kubelet keeps running with flags that it could not start with, so even the restart for an etcd patch must wait.
 
 use futures::{StreamExt as _, stream};
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::quoted;
 use regent_infra::site::Site;
 use regent_model::plan::{NodePlan, NodeRole};
@@ -12,7 +11,7 @@ use regent_store::image::NodeImage;
 use super::{cluster_images, programs, static_pods};
 use crate::ReconcileError;
 use crate::error::refuse;
-use crate::lookup::holds;
+use crate::lookup::{connect_api, holds};
 use crate::operations::adopted::LENT;
 
 /// How many nodes are tried at a time. Each holds a binary in regent's memory.
@@ -43,7 +42,7 @@ async fn try_static_pods(
     (before, image): (&NodeImage, &NodeImage),
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     cluster_images::provide(site, &kubernetes, image, node).await?;
     let merged = static_pods::merge_and_try(site, &kubernetes, (before, image), node);
     merged.await.map(drop)

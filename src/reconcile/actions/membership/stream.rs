@@ -26,7 +26,7 @@ pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
     if seen.member(to).is_none_or(|member| seen.answers(member)) {
         return false;
     }
-    let leads = |node: &&NodePlan| seen.member(node).is_some_and(|member| seen.leads(member));
+    let leads = |node: &&NodePlan| seen.is_led_by(node);
     let leaving = leaving(site);
     let leader = site.plan.etcd_nodes().chain(&leaving).find(leads);
     let Some(leader) = leader.and_then(|leader| site.node(&leader.name)) else {

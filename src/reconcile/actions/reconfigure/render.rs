@@ -16,7 +16,7 @@ use crate::ReconcileError;
 use crate::actions::control_plane::random_secrets;
 use crate::actions::restart::STAGING;
 use crate::actions::{in_place, kubeadm};
-use crate::lookup::session;
+use crate::lookup::{node_file, read_text, session};
 
 /// A worker's stand-in for the certificate directory. kubeadm would take its CA, which has no key, for an incomplete
 /// external one.
@@ -103,11 +103,8 @@ impl Rendering {
 
 /// kubeadm's configuration and patches, as files in `directory`.
 fn inputs(plan: &Plan, node: &NodePlan, directory: &str) -> Result<Vec<NodeFile>, ReconcileError> {
-    let file = |name: &str, text: &str| NodeFile {
-        path: format!("{directory}/{name}").into(),
-        mode: 0o600,
-        content: text.into(),
-    };
+    let file =
+        |name: &str, text: &str| node_file(format!("{directory}/{name}"), 0o600, text.into());
     let config = restored(plan, node, &random_secrets()?)?;
     let config = kubeadm::edit_config(&config, |document| {
         match document["kind"].as_str() {
@@ -169,13 +166,13 @@ async fn read(
         *ca = json!(site.plan.layout.ca());
     }
     let flags = format!("{directory}/kubeadm-flags.env");
-    let flags = session(site, &node.name)?.read(&flags).await?;
+    let flags = read_text(site, &node.name, &flags).await?;
     let given = settings.patches.iter().find(|it| it.0 == KUBELET_PATCH);
     let given = given.and_then(|(_, text)| serde_json::from_str(text).ok());
     Ok(Rendering {
         pods,
         kubelet,
-        flags: change::kubelet_flags(&String::from_utf8_lossy(&flags)),
+        flags: change::kubelet_flags(&flags),
         given: given.unwrap_or_default(),
         pod_failover: settings.timers.unwrap_or(site.plan.timers()).pod_failover,
     })
@@ -187,8 +184,8 @@ pub(super) async fn read_document(
     node: &NodePlan,
     path: &str,
 ) -> Result<Value, ReconcileError> {
-    let text = session(site, &node.name)?.read(path).await?;
-    mapping(&String::from_utf8_lossy(&text)).ok_or_else(|| {
+    let text = read_text(site, &node.name, path).await?;
+    mapping(&text).ok_or_else(|| {
         ReconcileError::Mismatch(format!("{}: {path} is not a YAML mapping", node.name))
     })
 }

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::ReconcileError;
 use crate::actions::kubeadm;
+use crate::lookup::connect_api;
 
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
 
@@ -28,10 +29,7 @@ impl Settings {
 
     /// Falls back to the defaults if the API does not answer: expired or missing certificates may be the reason.
     pub(super) async fn read_or_default(site: &Site) -> Self {
-        let read = async {
-            let api = Kubernetes::connect(&site.kubeconfig()).await?;
-            api.cluster_configuration().await
-        };
+        let read = async { connect_api(site).await?.cluster_configuration().await };
         match node_time::timeout(READ_TIMEOUT, read).await {
             Ok(Ok(configuration)) => Self::of(&configuration),
             Ok(Err(_)) | Err(_) => {

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use regent_clients::kubernetes::Kubernetes;
 use serde_json::json;
 
 use super::{assert_healthy, on_threads};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
 use crate::health;
+use crate::lookup::connect_api;
 use crate::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
@@ -309,7 +309,7 @@ fn power_and_disks_are_lost() {
             bench.cut(node).await;
         }
         let site = bench.site();
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let kubernetes = connect_api(&site).await.unwrap();
         let seen = Box::pin(crate::status(&site, Some(&kubernetes))).await;
         let missing: Vec<_> = seen
             .checks
@@ -385,7 +385,7 @@ fn a_node_with_other_files_than_planned_is_named() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         let site = bench.site();
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let kubernetes = connect_api(&site).await.unwrap();
         assert_eq!(health(&site, &kubernetes).await.1, []);
         let config = bench.disk("lb1").join("etc/haproxy/haproxy.cfg");
         let planned = fs::read_to_string(&config).unwrap();

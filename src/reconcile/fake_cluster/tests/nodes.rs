@@ -3,7 +3,6 @@
 use std::fs;
 use std::time::Duration;
 
-use regent_clients::kubernetes::Kubernetes;
 use regent_model::config::{BalancerNodes, Endpoint};
 use regent_model::plan::Plan;
 use serde_json::json;
@@ -11,6 +10,7 @@ use serde_json::json;
 use super::{assert_healthy, on_threads};
 use crate::actions::drain::evicted;
 use crate::fake_cluster::bench::Bench;
+use crate::lookup::connect_api;
 use crate::{Action, Outcome};
 
 /// An added node gets what the others have. A removed node is drained first.
@@ -335,7 +335,7 @@ fn a_blocked_drain_is_rolled_back() {
         assert_eq!(bench.truth.pods("w2"), 1);
         // After the timeout, the error names the remaining pods.
         let site = bench.site();
-        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let kubernetes = connect_api(&site).await.unwrap();
         let w2 = "w2".parse().unwrap();
         let late = evicted(&site, &kubernetes, &w2, Some(Duration::ZERO)).await;
         let late = late.unwrap_err().to_string();

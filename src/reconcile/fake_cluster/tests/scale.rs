@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::pool::ALWAYS_CONNECTED;
 use regent_model::fan_out::NODES_AT_ONCE;
 use regent_model::fixture::planned;
@@ -17,6 +16,7 @@ use super::super::bench::Bench;
 use super::super::crowd::Crowd;
 use super::{assert_healthy, on_threads};
 use crate::actions::connectivity;
+use crate::lookup::connect_api;
 use crate::observe::state::ObservedState;
 use crate::operations::status;
 use crate::preflight::{self, Operation};
@@ -62,7 +62,7 @@ async fn cost(bench: &Bench, nodes: usize) -> Cost {
     let (site, plan, traffic) = (&crowd.site, &crowd.site.plan, &bench.truth.traffic);
     let mut parts = Parts::default();
 
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+    let kubernetes = connect_api(site).await.unwrap();
     traffic.requests.store(0, Ordering::Relaxed);
     traffic.connections.store(0, Ordering::Relaxed);
     let observed = Box::pin(observe(site, Some(&kubernetes), TIMEOUTS));

@@ -59,6 +59,11 @@ impl Etcd {
         statuses.any(|status| status.cluster == self.cluster && status.leader == member.id)
     }
 
+    /// Whether a node's member is the leader.
+    pub(crate) fn is_led_by(&self, node: &NodePlan) -> bool {
+        self.member(node).is_some_and(|member| self.leads(member))
+    }
+
     /// The members that vote.
     pub fn voters(&self) -> impl Iterator<Item = &Member> + Clone {
         let members = self.members.iter().flatten();

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use camino::Utf8Path;
 use jiff::Timestamp;
 use regent_clients::kubernetes;
-use regent_infra::node::{CommandFailure, Node, NodeError, NodeFile, script_file};
+use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
@@ -24,7 +24,7 @@ use super::opened::{has_valid_checksum, version_in};
 use super::{AGE_HEADER, BACKUP_TIMEOUT, Backup, check};
 use crate::ReconcileError;
 use crate::actions::control_plane::{ASK, is_foreign};
-use crate::lookup::session;
+use crate::lookup::{node_file, session};
 use crate::observe::look::API_FLAG;
 
 /// The API server's keys that are outside `/etc/kubernetes`, within the archive. A restore does not read them.
@@ -85,11 +85,7 @@ pub async fn keep_copy(
     let has_room = script_file!("../../scripts/require-free-space.sh");
     let has_room = has_room.with([plan.to.to_string(), needed.to_string()]);
     node.script(has_room).run().await?;
-    let file = NodeFile {
-        path: path.clone(),
-        mode: 0o600,
-        content: made.content.clone(),
-    };
+    let file = node_file(path.clone(), 0o600, made.content.clone());
     node.push(&[file]).await?;
     let name = path.file_name().unwrap_or_default();
     let prune = prune(&site.plan.layout, &site.plan.cluster, plan, name);

@@ -21,7 +21,7 @@ use crate::ReconcileError;
 use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::actions::endpoint::FOLLOW;
 use crate::actions::renew::cross;
-use crate::lookup::{read_pki_files, session};
+use crate::lookup::{read_pki_files, run_script, session};
 
 /// The directory of the next CAs until every node trusts them. Each has a `.crt`, a `.key` and a `.cross` file.
 pub(super) fn next_directory(site: &Site) -> String {
@@ -160,7 +160,7 @@ enum Stage {
 
 async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
     let script = STAGE.with([&next_directory(site), marker_ca(node)]);
-    let said = session(site, &node.name)?.script(script).run().await?;
+    let said = run_script(site, &node.name, script).await?;
     Ok(match said.trim() {
         "trusted" => Stage::Trusted,
         "shown" => Stage::Reissued,
@@ -223,13 +223,13 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         let certificate = sign_client(site, signer, ("ca", &client), (node, KUBELET, KUBELET));
         let certificate = certificate.await?;
         let script = locked(&INSTALL_FOR_KUBELET.with([KUBELET, &certificate]));
-        session(site, &node.name)?.script(script).run().await?;
+        run_script(site, &node.name, script).await?;
         pass_failpoint("certify kubelet", node);
     }
     fetch_kubeconfig(site, &signer.name).await?;
     // The marker that `stage` reads.
     let shown = format!("touch {next}/shown");
-    session(site, &signer.name)?.script(shown).run().await?;
+    run_script(site, &signer.name, shown).await?;
     Ok(())
 }
 
@@ -241,7 +241,7 @@ async fn sign_client(
     (node, certificate, key): (&NodePlan, &str, &str),
 ) -> Result<String, ReconcileError> {
     let request = REQUEST.with([certificate, key]);
-    let request = session(site, &node.name)?.script(request).run().await?;
+    let request = run_script(site, &node.name, request).await?;
     let sign = SIGN_CLIENT.with([&format!("{}/{authority}", next_directory(site)), client]);
     let signer = session(site, &signer.name)?;
     let signing = signer.command(["sh", "-eu", "-c", &sign, "sign"]);

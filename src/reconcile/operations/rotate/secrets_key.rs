@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use regent_clients::etcd::KeyValue;
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
@@ -17,7 +16,7 @@ use serde::Serialize;
 use crate::ReconcileError;
 use crate::actions::control_plane::member;
 use crate::actions::encryption::{draw, keep, push};
-use crate::lookup::{api_server, session};
+use crate::lookup::{api_server, connect_api, read_text};
 use crate::observe::read_etcd_prefix;
 use crate::operations::rotate::{next, refused, written};
 
@@ -67,7 +66,7 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
         }
         begun = true;
         if next.len() == 1 && orders.iter().all(|order| order.len() > 1) {
-            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            let api = connect_api(site).await?;
             rewritten = api.rewrite_secrets().await?;
             check_encrypted_with(site, next[0]).await?;
         }
@@ -106,7 +105,7 @@ pub(crate) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
     let [both, alone] = encryption_anew(&text, site.plan.secrets(), &key)?;
     try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
     try_join_all(nodes().map(|node| loaded(site, node))).await?;
-    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let api = connect_api(site).await?;
     let rewritten = api.rewrite_secrets().await?;
     check_encrypted_with(site, key.number()).await?;
     try_join_all(nodes().map(|node| push(site, node, alone.clone().into()))).await?;
@@ -128,8 +127,7 @@ async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SecretsKey>, Reconcile
 /// The text of a node's encryption configuration, and its keys.
 async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>), ReconcileError> {
     let path = site.plan.layout.secrets_key();
-    let text = session(site, node)?.read(&path).await?;
-    let text = String::from_utf8_lossy(&text).into_owned();
+    let text = read_text(site, node, &path).await?;
     match encryption_keys(&text) {
         Ok(keys) => Ok((text, keys)),
         Err(error) => Err(ReconcileError::Mismatch(format!(

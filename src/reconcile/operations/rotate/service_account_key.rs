@@ -18,7 +18,7 @@ use super::token_lifetime::{self, Lifetime};
 use super::{next, written};
 use crate::ReconcileError;
 use crate::actions::control_plane::key_or_certificate;
-use crate::lookup::{api_server, session};
+use crate::lookup::{api_server, connect_api, read_text, run_script, session};
 
 /// kubeadm's files for the private and the public keys, in the certificate directory.
 const PRIVATE: &str = "sa.key";
@@ -88,7 +88,7 @@ pub async fn rotate_service_account_key_with(
             });
         }
         if let ([key], true) = (&keys[..], orders.iter().all(|order| order.len() > 1)) {
-            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            let api = connect_api(site).await?;
             let lifetime = lifetime(site, &api, token_lifetime).await?;
             let old_until = needed_until(site, &nodes, lifetime.saturating_add(MARGIN)).await?;
             if old_until > Timestamp::now() {
@@ -124,18 +124,13 @@ async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(
 
 /// The keys that a control-plane node has.
 async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SigningKey>, ReconcileError> {
-    let text = session(site, &node.name)?
-        .read(&site.plan.layout.pki(PRIVATE))
-        .await?;
-    Ok(signing::keys(&String::from_utf8_lossy(&text)))
+    let text = read_text(site, &node.name, &site.plan.layout.pki(PRIVATE)).await?;
+    Ok(signing::keys(&text))
 }
 
 /// Generates a key on a node, of the same type as the cluster's other keys.
 async fn generate(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, ReconcileError> {
-    let pem = session(site, &node.name)?
-        .script(GENERATE_KEY)
-        .run()
-        .await?;
+    let pem = run_script(site, &node.name, GENERATE_KEY).await?;
     Ok(SigningKey { number, pem })
 }
 
@@ -192,7 +187,7 @@ async fn needed_until(
 /// Reissues the non-expiring tokens in Secrets with this key.
 async fn reissue_secret_tokens(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
     let id = key.id().map_err(ReconcileError::Mismatch)?;
-    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let api = connect_api(site).await?;
     let signed = wait::until(RESTART_TIMEOUT, PAUSE, async || {
         match api.renew_tokens_of_secrets(&id).await {
             Ok(0) => Ok(()),

@@ -9,7 +9,7 @@ use regent_model::plan::NodePlan;
 use serde_json::Value;
 
 use crate::ReconcileError;
-use crate::lookup::session;
+use crate::lookup::read_text;
 
 /// The minimum wait. The API keeps no record of tokens from the TokenRequest API, and Calico's CNI plugin requests one
 /// for 24 hours.
@@ -64,8 +64,8 @@ fn longest_of(maxima: &[Option<SignedDuration>], requested: Option<(i64, String)
 
 /// The limit of a node's API server, if it has one.
 async fn maximum(site: &Site, node: &NodePlan) -> Result<Option<SignedDuration>, ReconcileError> {
-    let manifest = session(site, &node.name)?.read(API_SERVER).await?;
-    let Some(value) = flag(&String::from_utf8_lossy(&manifest), MAXIMUM) else {
+    let manifest = read_text(site, &node.name, API_SERVER).await?;
+    let Some(value) = flag(&manifest, MAXIMUM) else {
         return Ok(None);
     };
     match long_duration(&value) {

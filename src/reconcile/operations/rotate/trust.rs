@@ -1,6 +1,5 @@
 //! The second step of a CA rotation: the nodes switch to the new CAs one at a time.
 
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -13,7 +12,7 @@ use crate::ReconcileError;
 use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::actions::endpoint::FOLLOW;
 use crate::actions::load_balancer;
-use crate::lookup::{holds, session, silent};
+use crate::lookup::{connect_api, holds, run_script, session, silent};
 use crate::observe::observe_etcd;
 use crate::operations::backup::BACK_UP_SOON;
 
@@ -64,8 +63,7 @@ async fn leader_last(site: &Site) -> Vec<&NodePlan> {
     let mut nodes: Vec<_> = site.plan.nodes_with(NodeRole::Etcd).collect();
     if !nodes.is_empty() {
         let seen = observe_etcd(site, &[]).await;
-        let leads = |node: &&NodePlan| seen.member(node).is_some_and(|member| seen.leads(member));
-        nodes.sort_by_key(leads);
+        nodes.sort_by_key(|node| seen.is_led_by(node));
     }
     nodes
 }
@@ -77,7 +75,7 @@ async fn install_next_cas(site: &Site, node: &NodePlan) -> Result<bool, Reconcil
     let has = holds(site, &node.name, format!("test -s {next}/{ca}.crt")).await?;
     if has {
         let script = locked(&(INSTALL_NEXT.plain() + &TRUST_IN_KUBECONFIGS.plain()));
-        session(site, &node.name)?.script(script).run().await?;
+        run_script(site, &node.name, script).await?;
         pass_failpoint("take authorities", node);
     }
     Ok(has)
@@ -106,13 +104,10 @@ async fn distribute_ca(
         load_balancer::balance(site, &node.name).await?;
     }
     fetch_kubeconfig(site, first).await?;
-    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let api = connect_api(site).await?;
     api.vouch_for(&ca).await?;
     for node in site.plan.control_plane().filter(answer) {
-        session(site, &node.name)?
-            .script(BACK_UP_SOON)
-            .run()
-            .await?;
+        run_script(site, &node.name, BACK_UP_SOON).await?;
     }
     Ok(())
 }

@@ -60,10 +60,7 @@ pub(crate) async fn obstacles_now(
         return later;
     }
     if back {
-        return etcd_downgrade_refusal(site, wanted)
-            .await
-            .into_iter()
-            .collect();
+        return Vec::from_iter(etcd_downgrade_refusal(site, wanted).await);
     }
     let servers = now.control_plane().map(async |node| {
         let server = api_server(site, node).await.ok()?;
@@ -74,10 +71,8 @@ pub(crate) async fn obstacles_now(
     let etcd = etcd_patch::refusals(site, now, wanted).await;
     let runtimes = in_place::runtime_refusals(site, now, wanted).await;
     let copies = static_pod_copies(site, wanted).await;
-    let all = [seen, copies, Ok(etcd), Ok(runtimes)];
-    all.into_iter()
-        .flat_map(Result::unwrap_or_default)
-        .collect()
+    let [seen, copies] = [seen, copies].map(Result::unwrap_or_default);
+    [seen, copies, etcd, runtimes].concat()
 }
 
 const COPIES: ScriptFile = script_file!("../../scripts/list-static-pod-copies.sh");
@@ -109,12 +104,8 @@ async fn downgrade_refusal(
     back: bool,
 ) -> Option<Refusal> {
     let name = &node.name;
-    let said = site
-        .node(name)?
-        .script(VERSIONS.plain())
-        .deadline(ASK)
-        .run()
-        .await;
+    let command = site.node(name)?.script(VERSIONS.plain());
+    let said = command.deadline(ASK).run().await;
     let said = said.unwrap_or_default();
     let versions = said.split_whitespace().filter_map(KubernetesVersion::any);
     let (has, mend) = match versions.max() {
@@ -231,8 +222,8 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
         return None;
     }
     let members = seen.statuses.values().map(|status| &*status.version);
-    let (major, minor) =
-        earliest(members).filter(|members| Some(members) > minor(etcd).as_ref())?;
+    let earliest = members.filter_map(minor).min();
+    let (major, minor) = earliest.filter(|members| Some(members) > minor(etcd).as_ref())?;
     let problem = format!(
         "every etcd member already runs {major}.{minor}, so the older etcd of Kubernetes {} cannot join them",
         wanted.kubernetes
@@ -245,10 +236,6 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
 fn minor(version: &str) -> Option<(u16, u16)> {
     let mut numbers = version.rsplit(':').next()?.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-}
-
-fn earliest<'v>(versions: impl Iterator<Item = &'v str>) -> Option<(u16, u16)> {
-    versions.filter_map(minor).min()
 }
 
 #[cfg(test)]

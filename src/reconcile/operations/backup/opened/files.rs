@@ -11,6 +11,7 @@ use crate::actions::control_plane::key_or_certificate;
 use crate::actions::control_plane_files::custom_pki_files;
 use crate::actions::renew::CERTIFICATE;
 use crate::actions::renew::cross::CROSS;
+use crate::lookup::node_file;
 use crate::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
 /// A backup's files from `/etc`, with paths relative to it. The certificate directory is always `kubernetes/pki`.
@@ -163,11 +164,7 @@ impl Files {
             below.collect::<Vec<_>>()
         });
         let files = self.all().filter(|(path, _)| is_needed(path)).chain(custom);
-        let files = files.map(|(path, content)| NodeFile {
-            path,
-            mode: 0o600,
-            content: content.clone(),
-        });
+        let files = files.map(|(path, content)| node_file(path, 0o600, content.clone()));
         files.collect()
     }
 }
