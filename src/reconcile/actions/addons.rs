@@ -5,7 +5,7 @@ mod proxy_tables;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_clients::kubernetes::{
     Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, retry,
@@ -13,8 +13,8 @@ use regent_clients::kubernetes::{
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::config::KubernetesVersion;
-use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, Plan};
+use regent_model::wait::Wait;
 use regent_store::image::{self, NodeImage};
 use serde_json::{Value, json};
 
@@ -234,7 +234,7 @@ pub(crate) async fn upgrade(
         return Ok(());
     };
     proxy_tables::delete_during_rollout(site, image).await?;
-    let began = Instant::now();
+    let wait = Wait::new(ROLLOUT_TIMEOUT, Duration::from_millis(500));
     loop {
         // Repeating the patch changes nothing, and returns the rollout's status.
         let apply = || kubernetes.patch_daemons(PROXY, patch.clone());
@@ -242,18 +242,15 @@ pub(crate) async fn upgrade(
         if rollout.complete() {
             return Ok(());
         }
-        if node_time::since(began) > ROLLOUT_TIMEOUT {
-            let Rollout {
-                available, wanted, ..
-            } = rollout;
+        if !wait.again().await {
+            let (available, wanted) = (rollout.available, rollout.wanted);
             return Err(ReconcileError::Unhealthy {
-                after: began.elapsed(),
+                after: wait.elapsed(),
                 checks: vec![format!(
                     "kube-proxy: rollout incomplete, {available} of {wanted} pods are available"
                 )],
             });
         }
-        node_time::sleep(Duration::from_millis(500)).await;
     }
 }
 

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::fan_out::try_on_nodes;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{IndexedPlan, NodeRole, Plan};
+use regent_model::wait::Wait;
 
 use crate::ReconcileError;
 use crate::lookup::{session, silent};
@@ -96,13 +96,9 @@ pub(crate) async fn check(site: &Site) -> Result<(), ReconcileError> {
     let failed = failing(site, &links).await;
     try_on_nodes(served.keys().map(|node| run(site, node, stop_listeners()))).await?;
     let mut failed = failed?;
-    let begun = Instant::now();
+    let wait = Wait::new(RESTART_TIMEOUT, RETRY_INTERVAL);
     let is_starting = |link: &Link| adopted.contains(&link.to);
-    while !failed.is_empty()
-        && failed.iter().all(is_starting)
-        && node_time::since(begun) < RESTART_TIMEOUT
-    {
-        node_time::sleep(RETRY_INTERVAL).await;
+    while !failed.is_empty() && failed.iter().all(is_starting) && wait.again().await {
         failed = failing(site, &failed).await?;
     }
     if failed.is_empty() {

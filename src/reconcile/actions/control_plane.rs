@@ -83,7 +83,7 @@ async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
                 return Ok(name);
             }
         }
-        Err(String::new())
+        Err(())
     });
     Ok(serving.await.unwrap_or(any))
 }

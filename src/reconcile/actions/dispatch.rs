@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use regent_clients::kubernetes::{API_RETRY_TIMEOUT, KubeadmSettings, KubernetesError, retry};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
-use regent_model::event::{Event, chain};
+use regent_model::event::Event;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::render::kubeadm::JoinSecrets;
-use regent_model::wait;
+use regent_model::wait::Wait;
 use regent_store::image::NodeImage;
 use tokio::sync::{Mutex, OnceCell};
 
@@ -180,15 +180,8 @@ impl<'a> Reconciler<'a> {
     /// Waits for the control plane to serve again, before the next node restarts. After a timeout, the next observation
     /// shows what is missing.
     async fn wait_for_control_plane(&self) {
-        let serves = wait::until(
-            API_RESTART_TIMEOUT,
-            Duration::from_millis(500),
-            async || {
-                let seen = self.look().await.map_err(|error| chain(&error))?;
-                seen.serves().then_some(()).ok_or_else(String::new)
-            },
-        );
-        let _ = serves.await;
+        let wait = Wait::new(API_RESTART_TIMEOUT, Duration::from_millis(500));
+        while !self.look().await.is_ok_and(|it| it.serves()) && wait.again().await {}
     }
 
     /// Returns this run's join secrets. The first call creates them on a control-plane node of `site`.
@@ -333,13 +326,9 @@ impl<'a> Reconciler<'a> {
     /// Sets the number of CoreDNS replicas right after `kubeadm init`, so that each pod starts as its node joins.
     async fn configure_addons_early(&self) -> Result<(), ReconcileError> {
         let kubernetes = connect_api(self.site).await?;
-        let started = Instant::now();
+        let wait = Wait::new(API_RETRY_TIMEOUT, Duration::from_millis(200));
         // The load balancer has yet to see the API server. Joining nodes would wait for that too.
-        while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
-            && node_time::since(started) < API_RETRY_TIMEOUT
-        {
-            node_time::sleep(Duration::from_millis(200)).await;
-        }
+        while addons::ensure(&self.site.plan, &kubernetes).await.is_err() && wait.again().await {}
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{NodeRole, Plan};
+use regent_model::wait::Wait;
 
 use crate::ReconcileError;
 use crate::actions::load_balancer;
@@ -232,14 +233,12 @@ async fn stop_control_plane(
         // If this fails, the other nodes wait until the leases expire.
         let _ = retry(|| kubernetes.release_leases(node.as_str())).await;
     }
-    let began = Instant::now();
+    let wait = Wait::new(LEAVE_SERVICE_TIMEOUT, PAUSE);
     // This request may itself use a connection to the API server that is stopping.
     let servers = || retry(|| kubernetes.servers());
     let address = planned.address.to_string();
     // Only in-cluster clients depend on this, so a timeout is no error.
-    while servers().await?.contains(&address) && node_time::since(began) < LEAVE_SERVICE_TIMEOUT {
-        node_time::sleep(PAUSE).await;
-    }
+    while servers().await?.contains(&address) && wait.again().await {}
     // If this fails, the API server stops with its node.
     let _ = session.script(KILL_API_SERVER).run().await;
     Ok(())

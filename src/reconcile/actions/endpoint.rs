@@ -101,8 +101,7 @@ async fn check_external_balancer(site: &Site) -> Result<(), ReconcileError> {
     let plan = &site.plan;
     let through = Kubernetes::connect_through(&site.kubeconfig(), plan).await?;
     let ready = wait::until(API_RETRY_TIMEOUT, RETRY_INTERVAL, async || {
-        let ready = through.ready().await;
-        ready.then_some(()).ok_or_else(String::new)
+        through.ready().await.then_some(()).ok_or(())
     });
     ready.await.map_err(|_| {
         let servers = plan

@@ -12,6 +12,7 @@ use regent_model::node_time;
 use regent_model::plan::render::addons::{LABEL, objects};
 use regent_model::plan::{Addon, Plan};
 use regent_model::sha256::Sha256;
+use regent_model::wait::Wait;
 use serde_json::Value;
 
 use crate::observe::addons::{describe, installed, pending, record, recorded};
@@ -156,20 +157,19 @@ async fn retry_for_object<T, F: Future<Output = Result<T, KubernetesError>>>(
     object: &Value,
     request: impl Fn() -> F,
 ) -> Result<T, ReconcileError> {
-    let started = Instant::now();
+    let (started, wait) = (Instant::now(), Wait::new(RETRY_TIMEOUT, PAUSE));
     let problem = loop {
         match node_time::timeout(RETRY_TIMEOUT, request()).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) => {
                 // An API server that has just started denies every request.
                 let warming_up = error.is_forbidden() && node_time::since(started) < WARM_UP;
-                if !(error.may_pass() || warming_up) || node_time::since(started) > RETRY_TIMEOUT {
+                if !(error.may_pass() || warming_up) || !wait.again().await {
                     break chain(&error);
                 }
             }
             Err(_) => break "it is still being deleted; check its finalizers".to_owned(),
         }
-        node_time::sleep(PAUSE).await;
     };
     let object = describe(object);
     Err(ReconcileError::Addon { object, problem })

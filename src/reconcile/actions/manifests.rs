@@ -1,7 +1,7 @@
 //! Applies the manifests that `cluster.yaml` lists, as the last step of `up`.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_clients::kubernetes::{Kubernetes, KubernetesError};
 use regent_infra::node::Node;
@@ -9,6 +9,7 @@ use regent_infra::site::Site;
 use regent_model::config::yaml;
 use regent_model::name::NodeName;
 use regent_model::node_time;
+use regent_model::wait::Wait;
 use serde_json::Value;
 
 use crate::actions::control_plane;
@@ -97,7 +98,7 @@ async fn apply_all(
     member: &NodeName,
     manifests: &[(String, String)],
 ) -> Result<(), ReconcileError> {
-    let (begun, created) = (Instant::now(), namespaces(manifests));
+    let (wait, created) = (Wait::new(RETRY_TIMEOUT, PAUSE), namespaces(manifests));
     let mut left: Vec<_> = manifests.iter().collect();
     loop {
         let (tried, mut refused) = (left.len(), Vec::new());
@@ -115,7 +116,7 @@ async fn apply_all(
             && refused
                 .iter()
                 .any(|(_, message)| !is_transient(message, &created));
-        if hopeless || node_time::since(begun) > RETRY_TIMEOUT {
+        if hopeless || !wait.again().await {
             let mut all = Vec::new();
             for (manifest, message) in refused {
                 all.extend(errors_by_document(session, manifest, message).await?);
@@ -129,7 +130,6 @@ async fn apply_all(
             };
         }
         left = refused.into_iter().map(|(manifest, _)| manifest).collect();
-        node_time::sleep(PAUSE).await;
     }
 }
 

@@ -14,7 +14,7 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
-use regent_model::wait;
+use regent_model::wait::{self, Wait};
 
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, Spare};
@@ -23,6 +23,8 @@ use crate::lookup::{kept, known, leaving, planned, run_script, session};
 use crate::observe::state::{Etcd, Stage};
 use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
 use crate::operations::{adopted, backup};
+
+const PAUSE: Duration = Duration::from_millis(300);
 
 /// etcd refuses membership changes until all members have been connected for 5 s.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -276,15 +278,13 @@ pub(crate) async fn register(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     start_kubelet(site, node).await?;
-    let known = wait::until(
-        REGISTRATION_TIMEOUT,
-        Duration::from_millis(300),
-        async || match kubernetes.nodes().await {
+    let known = wait::until(REGISTRATION_TIMEOUT, PAUSE, async || {
+        match kubernetes.nodes().await {
             Ok(nodes) if nodes.iter().any(|known| known.name == node.as_str()) => Ok(()),
             Ok(_) => Err("the Node does not exist".to_owned()),
             Err(error) => Err(chain(&error)),
-        },
-    );
+        }
+    });
     known.await.map_err(|late| ReconcileError::Unregistered {
         node: node.clone(),
         after: late.after,
@@ -306,33 +306,30 @@ pub(crate) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
 /// what is missing.
 pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> Result<(), ReconcileError> {
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
-    let began = Instant::now();
-    while node_time::since(began) < limit {
+    let wait = Wait::new(limit, PAUSE);
+    loop {
         let seen = observe_etcd(site, &[]).await;
         let mut nodes = nodes.iter().filter_map(|name| site.plan.node(name));
         let answers = |node| seen.member(node).is_none_or(|member| seen.answers(member));
         // If the quorum is lost, every remaining member has reported its state by now.
         let settled = seen.quorum || (seen.members.is_some() && !seen.can_agree());
-        if settled && nodes.all(answers) {
+        if (settled && nodes.all(answers)) || !wait.again().await {
             return Ok(());
         }
-        node_time::sleep(Duration::from_millis(300)).await;
     }
-    Ok(())
 }
 
 /// Waits until the API answers through the load balancer.
 pub(crate) async fn await_api(site: &Site, kubernetes: &Kubernetes) -> Result<(), ReconcileError> {
     let limit = Capabilities::of(&site.plan).timeouts.api_start;
-    let began = Instant::now();
-    loop {
-        match kubernetes.nodes().await {
-            Ok(_) => return Ok(()),
-            Err(error) if error.is_forbidden() && admin_lacks_permissions(kubernetes).await => {
-                return Ok(());
-            }
-            Err(error) if node_time::since(began) > limit => return Err(error.into()),
-            Err(_) => node_time::sleep(Duration::from_millis(300)).await,
+    let wait = Wait::new(limit, PAUSE);
+    while let Err(error) = kubernetes.nodes().await {
+        if error.is_forbidden() && admin_lacks_permissions(kubernetes).await {
+            break;
+        }
+        if !wait.again().await {
+            return Err(error.into());
         }
     }
+    Ok(())
 }

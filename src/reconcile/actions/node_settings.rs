@@ -15,7 +15,7 @@ use regent_model::event::{abridged, chain};
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
-use regent_model::wait;
+use regent_model::wait::Wait;
 
 use crate::actions::serving;
 use crate::lookup::{connect_api, list_nodes, planned};
@@ -235,13 +235,8 @@ pub(crate) async fn while_joining(
         () = apply_early => {}
     }
     let limit = early.map_or(Duration::ZERO, |_| REGISTRATION);
-    let applied = wait::until(limit, POLL, async || {
-        match apply(site, &kubernetes, node).await {
-            Ok(false) => Err(String::new()),
-            Ok(true) | Err(_) => Ok(()),
-        }
-    });
-    let _ = applied.await;
+    let wait = Wait::new(limit, POLL);
+    while matches!(apply(site, &kubernetes, node).await, Ok(false)) && wait.again().await {}
     Ok(())
 }
 

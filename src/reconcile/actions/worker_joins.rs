@@ -7,7 +7,7 @@ use std::time::Duration;
 use regent_clients::kubernetes::{Kubernetes, NodeStatus};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::wait;
+use regent_model::wait::Wait;
 
 use crate::Action;
 use crate::actions::{addons, node_settings};
@@ -92,28 +92,23 @@ impl WorkerJoins {
 /// Waits until these nodes have registered. `kubeadm join` ends before that, and the next round would restart the kubelet
 /// of a node that is merely slow. It does so after a timeout.
 async fn await_nodes(kubernetes: &Kubernetes, joined: &[NodeName]) {
-    let registered = wait::until(node_settings::REGISTRATION, PAUSE, async || {
-        let Ok(nodes) = kubernetes.nodes().await else {
-            return Ok(());
-        };
+    let lack_one = |nodes: Vec<NodeStatus>| {
         let nodes = NodeStatus::by_name(&nodes);
-        let all = joined.iter().all(|name| nodes.contains_key(name.as_str()));
-        all.then_some(()).ok_or_else(String::new)
-    });
-    let _ = registered.await;
+        joined.iter().any(|name| !nodes.contains_key(name.as_str()))
+    };
+    let wait = Wait::new(node_settings::REGISTRATION, PAUSE);
+    while kubernetes.nodes().await.is_ok_and(lack_one) && wait.again().await {}
 }
 
 /// Waits until kube-proxy runs on these nodes. A CoreDNS pod that starts before it cannot reach the API, and backs off
 /// (measured: 6 s after all others were ready).
 async fn await_kube_proxy(kubernetes: &Kubernetes, joined: &[NodeName]) {
-    let running = wait::until(node_settings::REGISTRATION, PAUSE * 2, async || {
-        let Ok(pods) = kubernetes.pods("kube-system", "k8s-app=kube-proxy").await else {
-            return Ok(());
-        };
+    let wait = Wait::new(node_settings::REGISTRATION, PAUSE * 2);
+    while let Ok(pods) = kubernetes.pods("kube-system", "k8s-app=kube-proxy").await {
         let ready = pods.iter().filter(|pod| pod.ready);
         let nodes: BTreeSet<_> = ready.filter_map(|pod| pod.node.as_deref()).collect();
-        let all = joined.iter().all(|name| nodes.contains(name.as_str()));
-        all.then_some(()).ok_or_else(String::new)
-    });
-    let _ = running.await;
+        if joined.iter().all(|name| nodes.contains(name.as_str())) || !wait.again().await {
+            return;
+        }
+    }
 }

@@ -17,6 +17,7 @@ use regent_model::config::UpgradeStrategy;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 use regent_model::program;
+use regent_model::wait::Wait;
 use regent_testing::sshd::{Shell, Sshd, Work};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -154,14 +155,12 @@ pub(super) fn wipe(disk: &Utf8Path) {
 
 /// Binds the SSH port. Retries while the server from before the power cut shuts down on another thread.
 fn listen(address: Ipv4Addr) -> std::net::TcpListener {
-    let mut tries = 500;
+    let wait = Wait::new(Duration::from_secs(5), Duration::from_millis(10));
     loop {
         match std::net::TcpListener::bind((address, SSH)) {
             Ok(listener) => return listener,
-            Err(error) => assert!(tries > 0, "{address}: {error}"),
+            Err(error) => assert!(wait.again_blocking(), "{address}: {error}"),
         }
-        tries -= 1;
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

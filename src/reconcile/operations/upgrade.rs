@@ -18,7 +18,6 @@ use regent_infra::node::Command;
 use regent_infra::provider::{Boot, Capabilities};
 use regent_infra::site::Site;
 use regent_model::config::{Architecture, KubernetesVersion};
-use regent_model::event::chain;
 use regent_model::fan_out::try_on_nodes;
 use regent_model::name::NodeName;
 use regent_model::node_time;
@@ -253,10 +252,7 @@ pub(crate) async fn images_of_addons(
         let by_nftables = kubernetes.proxies_by_nftables().await?;
         Ok::<_, KubernetesError>((kubernetes.founded().await?, by_nftables))
     };
-    let asked = wait::until(timeout, PAUSE, async || {
-        ask().await.map_err(|error| chain(&error))
-    });
-    let Ok((founded, by_nftables)) = asked.await else {
+    let Ok((founded, by_nftables)) = wait::until(timeout, PAUSE, ask).await else {
         return Ok(Vec::new());
     };
     let outdated = addons::outdated(&site.plan, &founded.addons);

@@ -1,7 +1,7 @@
 //! Checks that admission webhooks and policies would let an operation's writes through.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_clients::kubernetes::{
     DryRun, Inventory, Kubernetes, KubernetesError, Rejection, retry_within,
@@ -9,8 +9,8 @@ use regent_clients::kubernetes::{
 use regent_infra::site::{Site, SkippableCheck};
 use regent_model::config::CertificateMode;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodePlan, Plan};
+use regent_model::wait::Wait;
 
 use super::scope::Scope;
 use super::{API_RETRY, Concern, Finding, PAUSE, RECOVERY};
@@ -129,14 +129,13 @@ fn finding(rejection: Rejection) -> Finding {
 
 /// Refuses writes that are still rejected after `limit`. Passes if the API cannot be asked: the operation then fails by itself.
 async fn require(site: &Site, writes: &[DryRun], limit: Duration) -> Result<(), ReconcileError> {
-    let began = Instant::now();
+    let wait = Wait::new(limit, PAUSE);
     loop {
         let findings = rejected(site, writes).await.unwrap_or_default();
         let may_clear = !findings.is_empty() && findings.iter().all(|it| it.wait.is_some());
-        if !may_clear || node_time::since(began) >= limit {
+        if !may_clear || !wait.again().await {
             return refuse(findings.into_iter().map(|it| it.refusal).collect());
         }
-        node_time::sleep(PAUSE).await;
     }
 }
 

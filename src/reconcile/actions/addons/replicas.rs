@@ -1,11 +1,11 @@
 //! How many CoreDNS replicas a cluster gets and when, and the wait for their pods.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_clients::kubernetes::{Kubernetes, Rollout};
 use regent_infra::provider::Capabilities;
-use regent_model::node_time;
 use regent_model::plan::Plan;
+use regent_model::wait::Wait;
 
 use super::closed;
 use crate::{Check, CheckKind, ObservedState};
@@ -57,14 +57,14 @@ pub(crate) async fn await_dns_pods(
         return false;
     }
     let interval = Capabilities::of(plan).timeouts.settle_interval;
-    let began = Instant::now();
-    loop {
-        node_time::sleep(interval).await;
+    let wait = Wait::new(POD_WAIT, interval);
+    while wait.again().await {
         let dns = kubernetes.dns().await.ok().flatten();
-        if !dns.is_some_and(is_starting) || node_time::since(began) > POD_WAIT {
-            return true;
+        if !dns.is_some_and(is_starting) {
+            break;
         }
     }
+    true
 }
 
 #[cfg(test)]

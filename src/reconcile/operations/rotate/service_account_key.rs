@@ -197,9 +197,7 @@ async fn reissue_secret_tokens(site: &Site, key: &SigningKey) -> Result<(), Reco
     });
     signed.await.map_err(|late| {
         ReconcileError::Mismatch(format!(
-            "the tokens in Secrets were not reissued within {} s: {}; the old key is kept",
-            late.after.as_secs(),
-            late.last
+            "the tokens in Secrets were not reissued {late}; the old key is kept"
         ))
     })
 }

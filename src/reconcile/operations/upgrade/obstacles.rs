@@ -210,10 +210,7 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
     }
     let answered = wait::until(ETCD_TIMEOUT, Duration::from_secs(1), async || {
         let seen = observe_etcd(site, &[]).await;
-        match seen.statuses.is_empty() {
-            true => Err("no member answers".to_owned()),
-            false => Ok(seen),
-        }
+        (!seen.statuses.is_empty()).then_some(seen).ok_or(())
     });
     // If no member answers, as when a single one failed to start, the cluster version has not risen.
     let seen = answered.await.ok()?;
