@@ -1,7 +1,7 @@
 //! The preflight: everything that could stop an operation on a running cluster, checked before its first change.
 //!
 //! [`Scope`] lists the nodes that the operation deletes, drains and joins. Each submodule checks one concern for that
-//! scope and returns [`Finding`]s. A dry run reports them; a real run calls [`require`], which refuses to start.
+//! scope and returns [`Obstacle`]s. A dry run reports them; a real run calls [`require`], which refuses to start.
 
 mod admission;
 mod data;
@@ -16,7 +16,7 @@ mod tools;
 pub(super) use admission::require_rejoin;
 pub use admission::{Rotation, require_for_rotation};
 pub(super) use data::guard_disk;
-pub(super) use scope::Operation;
+pub(super) use scope::Request;
 
 use std::time::{Duration, Instant};
 
@@ -27,10 +27,11 @@ use regent_model::event::{Event, by_cause, chain};
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
 use regent_model::node_time;
-use regent_model::plan::{NodePlan, Plan};
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use crate::actions::setup;
 use crate::lookup::{connect_api, domains};
+use crate::operations::{recreation, upgrade};
 use crate::{ReconcileError, Refusal};
 use scope::Scope;
 
@@ -44,7 +45,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// A reason not to start an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(super) struct Obstacle {
     refusal: Refusal,
     concern: Concern,
     /// How long to wait for it to clear by itself. None if only the user can clear it.
@@ -58,8 +59,8 @@ enum Concern {
     Skippable(SkippableCheck),
 }
 
-impl Finding {
-    fn new(concern: Concern, node: Option<&NodeName>, problem: String, fix: String) -> Self {
+impl Obstacle {
+    fn new(concern: Concern, node: Option<&NodeName>, problem: String, fix: &str) -> Self {
         Self {
             refusal: Refusal::new(node, problem, fix),
             concern,
@@ -76,7 +77,7 @@ impl Finding {
 /// The result of one pass of all checks.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    findings: Vec<Finding>,
+    obstacles: Vec<Obstacle>,
     /// Consequences that the user should know of, and that stop nothing.
     warnings: Vec<String>,
     /// Why the checks that need the API did not run.
@@ -94,17 +95,17 @@ impl Report {
         for warning in by_cause(self.warnings.into_iter().chain(skipped)) {
             site.events.warn(warning);
         }
-        self.findings.into_iter().map(|it| it.refusal).collect()
+        self.obstacles.into_iter().map(|it| it.refusal).collect()
     }
 
-    /// Fails with the `others` and all findings, if there are any.
+    /// Fails with the `others` and all obstacles, if there are any.
     fn into_result(
         self,
         site: &Site,
         mut others: Vec<Refusal>,
         usage: bool,
     ) -> Result<(), ReconcileError> {
-        let loses = self.findings.iter().any(|it| it.concern == Concern::Loss);
+        let loses = self.obstacles.iter().any(|it| it.concern == Concern::Loss);
         others.extend(self.conclude(site));
         match others {
             none if none.is_empty() => Ok(()),
@@ -113,34 +114,54 @@ impl Report {
         }
     }
 
-    /// Whether some finding stays until the user acts.
+    /// Whether some obstacle stays until the user acts.
     fn is_final(&self) -> bool {
-        self.findings.iter().any(|it| it.wait.is_none())
+        self.obstacles.iter().any(|it| it.wait.is_none())
     }
 
     /// Whether there is nothing to refuse and nothing left unchecked.
     fn is_clear(&self) -> bool {
-        self.findings.is_empty() && self.api_error.is_none()
+        self.obstacles.is_empty() && self.api_error.is_none()
     }
 
     fn skip(&mut self, site: &Site) {
-        self.findings.retain(|finding| match finding.concern {
+        self.obstacles.retain(|obstacle| match obstacle.concern {
             Concern::Loss => true,
             Concern::Skippable(check) => !site.overrides.skip.contains(&check),
         });
     }
 }
 
-/// Runs every check once. Changes nothing.
-pub(super) async fn check(
-    site: &Site,
-    operation: &Operation<'_>,
-) -> Result<Report, ReconcileError> {
+/// The checks of the wanted plan itself, regardless of the cluster's workloads. Waiting clears none of them.
+async fn check_plan(site: &Site, request: &Request<'_>) -> Vec<Refusal> {
+    let (Some(now), false) = (site.lab.record().plan, request.is_replacement()) else {
+        return Vec::new();
+    };
+    let wanted = request.wanted;
+    let recreated = recreation::others(Some(&now), wanted);
+    let mut refusals = upgrade::obstacles_now(site, &now, wanted, request.removed_apis).await;
+    refusals.extend(recreation::only_copy(&recreated, wanted));
+    refusals.extend(nothing_to_renew(wanted).filter(|_| request.renewal));
+    refusals
+}
+
+/// Refuses `--renew` if regent has installed nodes, but none boots its image.
+fn nothing_to_renew(plan: &Plan) -> Option<Refusal> {
+    let mut kinds = plan.nodes.iter().map(NodePlan::kind);
+    let has_images = kinds.clone().any(NodeKind::has_regent_image);
+    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal::of_cluster(
+        "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system",
+        "update the servers with their package manager; to install a node again, run `regent replace NODE`",
+    ))
+}
+
+/// Runs every check of the nodes and workloads once. Changes nothing.
+pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, ReconcileError> {
     let record = site.lab.record();
     let domains = domains(site).await?;
     let mut report = Report::default();
-    let mut scope = Scope::of(operation, &record, &domains, &[]);
-    if scope.is_empty() && !operation.may_find_outdated_nodes(&record) {
+    let mut scope = Scope::of(request, &record, &domains, &[]);
+    if scope.is_empty() && !request.may_find_outdated_nodes(&record) {
         return Ok(report);
     }
     let (mut api, mut known) = (None, Vec::new());
@@ -148,9 +169,13 @@ pub(super) async fn check(
         report.stopped = scope.stopped(&domains);
         let is_running = |node: &NodePlan| domains.get(&node.name) == Some(&DomainState::Running);
         let is_off = !record.nodes().any(is_running);
-        match connect(site, is_off).await {
+        let connected = match is_off {
+            true => Err("no node is running".to_owned()),
+            false => connect(site).await.map_err(|error| chain(&error)),
+        };
+        match connected {
             Ok((kubernetes, nodes)) => {
-                scope = Scope::of(operation, &record, &domains, &nodes);
+                scope = Scope::of(request, &record, &domains, &nodes);
                 (api, known) = (Some(kubernetes), nodes);
             }
             // Without a node to delete or drain, this is a repair, and the API is what it repairs.
@@ -172,31 +197,21 @@ pub(super) async fn check(
         Box::pin(peers::check(site, api.as_ref(), &scope)),
     );
     match workloads {
-        Ok(found) => (report.findings, report.warnings) = (found.findings, found.warnings),
+        Ok(found) => (report.obstacles, report.warnings) = (found.obstacles, found.warnings),
         Err(error) => report.api_error = Some(chain(&error)),
     }
-    report
-        .findings
-        .extend(node_addresses::check(scope.wanted, &scope.configured()));
-    report.findings.extend([files, tools, servers].concat());
-    report.findings.extend(peers.findings);
+    let addresses = node_addresses::check(scope.wanted, &scope.configured());
+    let found = [addresses, files, tools, servers, peers.obstacles];
+    report.obstacles.extend(found.concat());
     report.warnings.extend(peers.warnings);
     report.skip(site);
     Ok(report)
 }
 
-async fn connect(site: &Site, is_off: bool) -> Result<(Kubernetes, Vec<NodeStatus>), String> {
-    if is_off {
-        return Err("no node is running".to_owned());
-    }
-    let connected = async {
-        let kubernetes = connect_api(site).await?;
-        let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
-        Ok((kubernetes, nodes))
-    };
-    connected
-        .await
-        .map_err(|error: KubernetesError| chain(&error))
+async fn connect(site: &Site) -> Result<(Kubernetes, Vec<NodeStatus>), KubernetesError> {
+    let kubernetes = connect_api(site).await?;
+    let nodes = retry_within(API_RETRY, || kubernetes.nodes()).await?;
+    Ok((kubernetes, nodes))
 }
 
 /// The checks that depend on what runs in the cluster.
@@ -214,9 +229,9 @@ async fn check_workloads(
         data::check(site, &inventory, scope),
         admission::check(site, kubernetes, &inventory, scope),
     );
-    report.findings.extend(data);
+    report.obstacles.extend(data);
     match admission {
-        Ok(findings) => report.findings.extend(findings),
+        Ok(obstacles) => report.obstacles.extend(obstacles),
         // What was found so far still stands.
         Err(error) => report.warnings.push(format!(
             "the preflight could not check admission control: {}",
@@ -226,16 +241,21 @@ async fn check_workloads(
     Ok(report)
 }
 
-/// Refuses an operation that cannot finish or would lose data, naming the `others` reasons too.
+/// Refuses an operation that cannot finish or would lose data.
+pub(super) async fn require(site: &Site, request: &Request<'_>) -> Result<(), ReconcileError> {
+    require_with(site, request, check_plan(site, request).await).await
+}
+
+/// Like [`require`], for a caller that has checked the plan itself and found the `others` reasons.
 ///
-/// A finding that may clear by itself gets its time. Stopped nodes are started for that, since a webhook or a replica
+/// An obstacle that may clear by itself gets its time. Stopped nodes are started for that, since a webhook or a replica
 /// may be on one of them, and the operation would start them anyway.
-pub(super) async fn require(
+pub(super) async fn require_with(
     site: &Site,
-    operation: &Operation<'_>,
+    request: &Request<'_>,
     others: Vec<Refusal>,
 ) -> Result<(), ReconcileError> {
-    let mut report = check(site, operation).await?;
+    let mut report = check(site, request).await?;
     let mut at_least = None;
     if others.is_empty() && !report.is_final() && !report.is_clear() {
         at_least = start(site, &report.stopped).await.then_some(RECOVERY);
@@ -243,21 +263,21 @@ pub(super) async fn require(
     let began = Instant::now();
     let mut told = None;
     while others.is_empty() && !report.is_final() && !report.is_clear() {
-        let waits = report.findings.iter().filter_map(|it| it.wait);
+        let waits = report.obstacles.iter().filter_map(|it| it.wait);
         let limit = waits.min().max(at_least).unwrap_or_default();
         if node_time::since(began) >= limit {
             break;
         }
-        let first = report.findings.first().map(|it| it.refusal.seen.clone());
+        let first = report.obstacles.first().map(|it| it.refusal.seen.clone());
         if let Some(what) = first.filter(|what| told.as_ref() != Some(what)) {
             told = Some(what.clone());
             let subject = "waiting".to_owned();
             site.events.emit(Event::Observed { subject, what });
         }
         node_time::sleep(PAUSE).await;
-        report = check(site, operation).await?;
+        report = check(site, request).await?;
     }
-    report.into_result(site, others, operation.loss_is_usage_error(site))
+    report.into_result(site, others, request.loss_is_usage_error(site))
 }
 
 /// Starts stopped nodes, and returns whether any started. The operation itself reports those that do not.
@@ -273,18 +293,15 @@ async fn start(site: &Site, stopped: &[NodeName]) -> bool {
 }
 
 /// Refuses at once what only the user can clear. `up` calls this before it builds an image or records its target.
-pub(super) async fn screen(
-    site: &Site,
-    operation: &Operation<'_>,
-    others: Vec<Refusal>,
-) -> Result<(), ReconcileError> {
-    let report = check(site, operation).await?;
+pub(super) async fn screen(site: &Site, request: &Request<'_>) -> Result<(), ReconcileError> {
+    let others = check_plan(site, request).await;
+    let report = check(site, request).await?;
     // A webhook that is down while every node runs is not worth a build either.
-    let is_down = |it: &Finding| it.concern == Concern::Skippable(SkippableCheck::Admission);
+    let is_down = |it: &Obstacle| it.concern == Concern::Skippable(SkippableCheck::Admission);
     if report.is_final() || !others.is_empty() {
-        report.into_result(site, others, operation.loss_is_usage_error(site))
-    } else if report.stopped.is_empty() && report.findings.iter().any(is_down) {
-        require(site, operation, others).await
+        report.into_result(site, others, request.loss_is_usage_error(site))
+    } else if report.stopped.is_empty() && report.obstacles.iter().any(is_down) {
+        require_with(site, request, others).await
     } else {
         Ok(())
     }
@@ -292,12 +309,9 @@ pub(super) async fn screen(
 
 /// Why a new cluster could not start with its flags. Needs neither a lab nor an image.
 pub fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
-    let created: Vec<_> = plan
-        .nodes
-        .iter()
-        .filter(|node| node.kind().is_installed_by_regent())
-        .collect();
-    let mut findings = node_addresses::check(plan, &created);
-    findings.extend(flag_files::check_new_cluster(plan));
-    findings.into_iter().map(|it| it.refusal).collect()
+    let mut created = Vec::from_iter(&plan.nodes);
+    created.retain(|node| node.kind().is_installed_by_regent());
+    let mut obstacles = node_addresses::check(plan, &created);
+    obstacles.extend(flag_files::check_new_cluster(plan));
+    obstacles.into_iter().map(|it| it.refusal).collect()
 }

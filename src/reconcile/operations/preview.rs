@@ -14,7 +14,7 @@ use crate::control_loop::{check_reachable, recorded};
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::operations::{reconfiguration, recreation, upgrade};
 use crate::planner::{self, Refusal, next};
-use crate::preflight::{self, Operation};
+use crate::preflight::{self, Request};
 use crate::{Action, ReconcileError};
 
 /// The actions that [`up`](crate::up()) would run, and its refusals.
@@ -137,11 +137,11 @@ pub async fn preview(
         preview.settings = settings.map(ToString::to_string).collect();
         etcd_patch::announce(site, now, wanted).await;
     }
-    let operation = Operation {
+    let request = Request {
         lost: observed.run.lost,
-        ..Operation::to(wanted)
+        ..Request::to(wanted)
     };
-    let report = Box::pin(preflight::check(site, &operation)).await?;
+    let report = Box::pin(preflight::check(site, &request)).await?;
     preview.refusals.extend(report.conclude(site));
     Ok(preview)
 }

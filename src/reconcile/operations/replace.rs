@@ -14,7 +14,7 @@ use crate::lookup::planned;
 use crate::observe::state::ObservedState;
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::{adopted, upgrade};
-use crate::preflight::{self, Operation};
+use crate::preflight::{self, Request};
 use crate::{Action, Preview, ReconcileError, Refusal};
 
 /// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
@@ -51,7 +51,7 @@ pub async fn replace(
     let nodes = std::slice::from_ref(node);
     check_replaceable(site, image, nodes)?;
     refuse_unrecorded_nodes(site).await?;
-    Box::pin(preflight::require(site, &operation(site, node), Vec::new())).await?;
+    Box::pin(preflight::require(site, &request(site, node))).await?;
     let mut step = site.clone();
     let images = upgrade::images_of_addons(site, API_RETRY_TIMEOUT).await?;
     step.plan.images.extend(images);
@@ -70,15 +70,15 @@ pub async fn preview_replace(
     refuse_unrecorded_nodes(site).await?;
     let observed = dispatch::look(site).await?;
     let mut preview = Preview::of_replacement(&site.plan, node, observed);
-    let report = Box::pin(preflight::check(site, &operation(site, node))).await?;
+    let report = Box::pin(preflight::check(site, &request(site, node))).await?;
     preview.refusals.extend(report.conclude(site));
     Ok(preview)
 }
 
-fn operation<'a>(site: &'a Site, node: &NodeName) -> Operation<'a> {
-    Operation {
+fn request<'a>(site: &'a Site, node: &NodeName) -> Request<'a> {
+    Request {
         recreate: vec![node.clone()],
-        ..Operation::to(&site.plan)
+        ..Request::to(&site.plan)
     }
 }
 

@@ -8,7 +8,7 @@ use regent_clients::kubernetes::API_RETRY_TIMEOUT;
 use regent_infra::provider::{Boot, Capabilities};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::Reconciler;
@@ -20,8 +20,8 @@ use crate::lookup::list_nodes;
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::replace::{self, recreate};
 use crate::operations::{reconfiguration, recreation, rotate, upgrade};
-use crate::preflight::{self, Operation};
-use crate::{Action, ReconcileError, Refusal, lab_services};
+use crate::preflight::{self, Request};
+use crate::{Action, ReconcileError, lab_services};
 
 /// The losses and risks that the user accepts for one `up`.
 #[derive(Debug, Clone, Default)]
@@ -45,62 +45,32 @@ pub async fn up(
     options: &UpOptions,
 ) -> Result<Outcome, ReconcileError> {
     check_reachable(site.lab.paths(), &site.plan)?;
-    let mut operation = options.operation(&site.plan);
+    let mut request = options.request(&site.plan);
     if options.renewal {
         let (_, replaceable) = on_other_images(site, image).await?;
-        operation.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
+        request.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
     }
     // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
-    let obstacles = obstacles(site, &site.plan, options).await;
-    Box::pin(preflight::require(site, &operation, obstacles)).await?;
+    Box::pin(preflight::require(site, &request)).await?;
     upgrade::warn_if_cluster_is_newer(site, &site.plan).await;
-    let result = Box::pin(carry_out(site, image, options, &operation)).await;
+    let result = Box::pin(carry_out(site, image, options, &request)).await;
     clean_up_on_error(site, result).await
 }
 
 /// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
 pub async fn screen(site: &Site, wanted: &Plan, options: &UpOptions) -> Result<(), ReconcileError> {
-    let obstacles = obstacles(site, wanted, options).await;
-    Box::pin(preflight::screen(
-        site,
-        &options.operation(wanted),
-        obstacles,
-    ))
-    .await
+    Box::pin(preflight::screen(site, &options.request(wanted))).await
 }
 
 impl UpOptions {
-    fn operation<'a>(&self, wanted: &'a Plan) -> Operation<'a> {
-        Operation {
+    fn request<'a>(&self, wanted: &'a Plan) -> Request<'a> {
+        Request {
             renewal: self.renewal,
+            removed_apis: self.removed_apis,
             lost: self.lost.clone(),
-            ..Operation::to(wanted)
+            ..Request::to(wanted)
         }
     }
-}
-
-/// The refusals that follow from the wanted plan, regardless of the cluster's workloads.
-async fn obstacles(site: &Site, wanted: &Plan, options: &UpOptions) -> Vec<Refusal> {
-    let Some(now) = site.lab.record().plan else {
-        return Vec::new();
-    };
-    let mut obstacles = upgrade::obstacles_now(site, &now, wanted, options.removed_apis).await;
-    obstacles.extend(recreation::only_copy(
-        &recreation::others(Some(&now), wanted),
-        wanted,
-    ));
-    obstacles.extend(nothing_to_renew(wanted).filter(|_| options.renewal));
-    obstacles
-}
-
-/// Refuses `--renew` if regent has installed nodes, but none boots its image.
-fn nothing_to_renew(plan: &Plan) -> Option<Refusal> {
-    let mut kinds = plan.nodes.iter().map(NodePlan::kind);
-    let has_images = kinds.clone().any(NodeKind::has_regent_image);
-    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal::of_cluster(
-        "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system",
-        "update the servers with their package manager; to install a node again, run `regent replace NODE`",
-    ))
 }
 
 /// [`up`] after its preflight.
@@ -108,7 +78,7 @@ async fn carry_out(
     site: &Site,
     image: &NodeImage,
     options: &UpOptions,
-    operation: &Operation<'_>,
+    request: &Request<'_>,
 ) -> Result<Outcome, ReconcileError> {
     let record = site.lab.record();
     let now = record
@@ -125,7 +95,7 @@ async fn carry_out(
                 Box::pin(roll_out(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
-                Box::pin(preflight::require(site, operation, seen)).await?;
+                Box::pin(preflight::require_with(site, request, seen)).await?;
                 Box::pin(in_place::try_new_version(site, &before, image)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;

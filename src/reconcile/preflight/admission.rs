@@ -13,7 +13,7 @@ use regent_model::plan::{NodePlan, Plan};
 use regent_model::wait::Wait;
 
 use super::scope::Scope;
-use super::{API_RETRY, Concern, Finding, PAUSE, RECOVERY};
+use super::{API_RETRY, Concern, Obstacle, PAUSE, RECOVERY};
 use crate::ReconcileError;
 use crate::error::refuse;
 use crate::lookup::connect_api;
@@ -31,7 +31,7 @@ pub(super) async fn check(
     kubernetes: &Kubernetes,
     inventory: &Inventory,
     scope: &Scope<'_>,
-) -> Result<Vec<Finding>, KubernetesError> {
+) -> Result<Vec<Obstacle>, KubernetesError> {
     let mut writes = joins(scope.wanted, &scope.created());
     writes.extend(drains(inventory, scope));
     writes.extend(
@@ -97,8 +97,8 @@ fn drains(inventory: &Inventory, scope: &Scope<'_>) -> Vec<DryRun> {
     writes
 }
 
-/// One finding for each distinct answer of admission control.
-async fn rejected(site: &Site, writes: &[DryRun]) -> Result<Vec<Finding>, KubernetesError> {
+/// One obstacle for each distinct answer of admission control.
+async fn rejected(site: &Site, writes: &[DryRun]) -> Result<Vec<Obstacle>, KubernetesError> {
     if writes.is_empty() || site.overrides.skip.contains(&SkippableCheck::Admission) {
         return Ok(Vec::new());
     }
@@ -109,20 +109,20 @@ async fn rejected(site: &Site, writes: &[DryRun]) -> Result<Vec<Finding>, Kubern
     let distinct = rejections
         .into_iter()
         .filter(|it| seen.insert(it.message.clone()));
-    Ok(distinct.map(finding).collect())
+    Ok(distinct.map(obstacle).collect())
 }
 
-fn finding(rejection: Rejection) -> Finding {
+fn obstacle(rejection: Rejection) -> Obstacle {
     let concern = Concern::Skippable(SkippableCheck::Admission);
     let problem = format!("cannot {}: {}", rejection.purpose, rejection.message);
     match rejection.unreachable {
         true => {
             let fix = "restore the webhook's backend, or set its `failurePolicy` to Ignore";
-            Finding::new(concern, None, problem, fix.to_owned()).may_clear_within(WEBHOOK_RESTART)
+            Obstacle::new(concern, None, problem, fix).may_clear_within(WEBHOOK_RESTART)
         }
         false => {
             let fix = "exempt this request from the webhook or policy";
-            Finding::new(concern, None, problem, fix.to_owned())
+            Obstacle::new(concern, None, problem, fix)
         }
     }
 }
@@ -131,10 +131,10 @@ fn finding(rejection: Rejection) -> Finding {
 async fn require(site: &Site, writes: &[DryRun], limit: Duration) -> Result<(), ReconcileError> {
     let wait = Wait::new(limit, PAUSE);
     loop {
-        let findings = rejected(site, writes).await.unwrap_or_default();
-        let may_clear = !findings.is_empty() && findings.iter().all(|it| it.wait.is_some());
+        let obstacles = rejected(site, writes).await.unwrap_or_default();
+        let may_clear = !obstacles.is_empty() && obstacles.iter().all(|it| it.wait.is_some());
         if !may_clear || !wait.again().await {
-            return refuse(findings.into_iter().map(|it| it.refusal).collect());
+            return refuse(obstacles.into_iter().map(|it| it.refusal).collect());
         }
     }
 }

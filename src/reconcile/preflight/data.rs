@@ -17,7 +17,7 @@ use regent_model::plan::{IndexedPlan, Plan};
 use tokio::sync::OnceCell;
 
 use super::scope::{Disk, Scope};
-use super::{Concern, Finding};
+use super::{Concern, Obstacle};
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
 use crate::lookup::{Domains, domains};
@@ -25,7 +25,7 @@ use crate::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
 
-/// How many pods and workloads one finding or warning names.
+/// How many pods and workloads one obstacle or warning names.
 pub(super) const NAMED: usize = 5;
 
 /// What the checks of several nodes share.
@@ -43,7 +43,7 @@ impl Check<'_> {
     }
 }
 
-pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
+pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Obstacle> {
     let (nodes, wanted) = (scope.leaving.iter(), scope.wanted.indexed());
     let check = Check {
         site,
@@ -55,14 +55,14 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
     let nodes = nodes.filter(|(node, disk)| **disk == Disk::Deleted || is_stranded(*node));
     let found =
         nodes.map(|(node, disk)| on_node(&check, node, *disk, inventory.local_data(node.as_str())));
-    let mut findings: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
+    let mut obstacles: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
     if scope.changes_version() {
-        for finding in &mut findings {
-            finding.refusal.mend +=
+        for obstacle in &mut obstacles {
+            obstacle.refusal.mend +=
                 "; `upgrade: {strategy: in-place}` in cluster.yaml upgrades without deleting disks";
         }
     }
-    findings
+    obstacles
 }
 
 /// Refuses to give up a node while it holds user data. A host node keeps its disk, but its volumes would be stranded.
@@ -89,12 +89,12 @@ pub(crate) async fn guard_disk(
         recorded: record.plan.as_ref().map(Plan::indexed),
         domains: OnceCell::new(),
     };
-    let findings = on_node(&check, node, disk, places).await;
+    let obstacles = on_node(&check, node, disk, places).await;
     // A node whose disk is already gone has nothing left to lose.
-    if findings.is_empty() || state(site, node).await? == DomainState::Undefined {
+    if obstacles.is_empty() || state(site, node).await? == DomainState::Undefined {
         return Ok(());
     }
-    let refusals = findings.into_iter().map(|it| it.refusal);
+    let refusals = obstacles.into_iter().map(|it| it.refusal);
     Err(ReconcileError::DataAtRisk(refusals.collect()))
 }
 
@@ -109,7 +109,7 @@ async fn on_node(
     node: &NodeName,
     disk: Disk,
     mut places: Vec<LocalData>,
-) -> Vec<Finding> {
+) -> Vec<Obstacle> {
     let site = check.site;
     places.retain(|data| !site.overrides.discard.contains(&name(node, data)));
     // Files below a mount are on the host, and stay there.
@@ -128,7 +128,7 @@ async fn on_node(
     let paths: BTreeSet<_> = uncertain.filter_map(|it| it.path.as_deref()).collect();
     let paths = paths.into_iter().map(|it| it.as_str());
     let with_files = paths_with_files(check, node, paths, &mounts).await;
-    let findings = places.iter().filter_map(|data| {
+    let obstacles = places.iter().filter_map(|data| {
         let path = data.path.as_ref().map_or("", |path| path.as_str());
         let verified = match (data.confidence, &with_files) {
             (Confidence::Certain, _) => true,
@@ -138,9 +138,9 @@ async fn on_node(
             (Confidence::Likely, None) => false,
             (Confidence::Possible, None) => return None,
         };
-        Some(finding(node, data, disk, verified))
+        Some(obstacle(node, data, disk, verified))
     });
-    findings.collect()
+    obstacles.collect()
 }
 
 /// Those of the paths that hold files on the node, outside its `mounts`. None if the node cannot be asked.
@@ -178,7 +178,7 @@ fn name(node: &NodeName, data: &LocalData) -> String {
     }
 }
 
-fn finding(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Finding {
+fn obstacle(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Obstacle {
     let path = data.path.as_ref().map(|path| quoted([path.as_str()]));
     let discard = format!("`--discard-data {}`", quoted([name(node, data)]));
     let (what, fix) = match &data.kind {
@@ -216,7 +216,7 @@ fn finding(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Fin
             format!("its disk cannot be inspected, and deleting it may destroy {what}")
         }
     };
-    Finding::new(Concern::Loss, Some(node), problem, fix)
+    Obstacle::new(Concern::Loss, Some(node), problem, &fix)
 }
 
 #[cfg(test)]
@@ -232,7 +232,7 @@ mod tests {
             confidence: Confidence::Certain,
         };
         let fix = |kind| {
-            finding(&"w1".parse().unwrap(), &data(kind), Disk::Deleted, true)
+            obstacle(&"w1".parse().unwrap(), &data(kind), Disk::Deleted, true)
                 .refusal
                 .mend
         };

@@ -10,7 +10,7 @@ use regent_model::name::NodeName;
 
 use super::data::NAMED;
 use super::scope::Scope;
-use super::{Concern, Finding, Report};
+use super::{Concern, Obstacle, Report};
 use crate::actions::drain::{self, STALL};
 
 pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
@@ -19,12 +19,11 @@ pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
         let unmanaged = inventory.unmanaged_pods(node.as_str());
         if !unmanaged.is_empty() {
             let pods = unmanaged.join(", ");
-            report.findings.push(Finding::new(
-                Concern::Loss,
-                Some(node),
-                format!("the drain would delete pods that no controller creates again: {pods}"),
-                "delete them if they are not needed, or run them from a Deployment".to_owned(),
-            ));
+            let problem =
+                format!("the drain would delete pods that no controller creates again: {pods}");
+            let fix = "delete them if they are not needed, or run them from a Deployment";
+            let obstacle = Obstacle::new(Concern::Loss, Some(node), problem, fix);
+            report.obstacles.push(obstacle);
         }
         report.warnings.extend(warnings(inventory, scope, node));
     }
@@ -35,15 +34,15 @@ pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
         let node = by_name.get(node).copied();
         if reported.insert((node, blocked.budget.clone())) {
             report
-                .findings
+                .obstacles
                 .extend(budget(node, &blocked, scope.in_flux));
         }
     }
     report
 }
 
-/// The finding for a budget. While the cluster is `in_flux`, only a budget that can never allow the eviction counts.
-fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Option<Finding> {
+/// The obstacle for a budget. While the cluster is `in_flux`, only a budget that can never allow the eviction counts.
+fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Option<Obstacle> {
     let wait = match &blocked.outlook {
         Outlook::NoSpareReplica | Outlook::Overlaps(_) => None,
         _ if in_flux => return None,
@@ -53,15 +52,15 @@ fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Opt
     };
     let (why, fix) = blocked.outlook.explain();
     let BlockedDrain { budget, pod, .. } = blocked;
-    let finding = Finding::new(
+    let obstacle = Obstacle::new(
         Concern::Skippable(SkippableCheck::Budgets),
         node,
         format!("PodDisruptionBudget {budget} blocks the eviction of pod {pod}: {why}"),
-        format!(
+        &format!(
             "{fix}; if an operator moves the pod when its node is cordoned, pass `--skip-check budgets`"
         ),
     );
-    Some(Finding { wait, ..finding })
+    Some(Obstacle { wait, ..obstacle })
 }
 
 fn warnings(inventory: &Inventory, scope: &Scope<'_>, node: &NodeName) -> Vec<String> {

@@ -11,10 +11,12 @@ use regent_model::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadms, is_writt
 use super::node_addresses::{Setting, extra_args, patches};
 use super::scope::Scope;
 use super::tools::failing;
-use super::{Concern, Finding};
+use super::{Concern, Obstacle};
 use crate::actions::control_plane;
 use crate::actions::control_plane_files::custom_pki_files;
 use crate::observe::state::kubeadm::{DERIVED, KEYS};
+
+const CONCERN: Concern = Concern::Skippable(SkippableCheck::Flags);
 
 /// How the names of flags end whose value is a file to read.
 const FILE_FLAGS: [&str; 8] = [
@@ -99,7 +101,7 @@ fn is_patched_in(plan: &Plan, setting: &Setting<'_>) -> bool {
 }
 
 /// A new cluster has no peer to copy from. Its image may not be built yet, so kubelet's files are checked later.
-pub(super) fn check_new_cluster(plan: &Plan) -> Vec<Finding> {
+pub(super) fn check_new_cluster(plan: &Plan) -> Vec<Obstacle> {
     if plan.adopted().next().is_some() {
         return Vec::new();
     }
@@ -115,12 +117,12 @@ pub(super) async fn check(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
     scope: &Scope<'_>,
-) -> Vec<Finding> {
+) -> Vec<Obstacle> {
     let (plan, created) = (scope.wanted, scope.created());
     let (of_kubelet, of_static_pods): (Vec<_>, Vec<_>) = foreign_files(plan, &created)
         .into_iter()
         .partition(|it| it.component == "kubelet");
-    let mut findings = Vec::new();
+    let mut obstacles = Vec::new();
     if let Some(image) = site.lab.record().image.filter(|it| it.is_there()) {
         let in_image = |path: &str| {
             image
@@ -130,21 +132,21 @@ pub(super) async fn check(
                 .is_ok()
         };
         let missing = of_kubelet.iter().filter(|it| !in_image(it.value));
-        findings.extend(missing.map(not_on_new_nodes));
+        obstacles.extend(missing.map(not_on_new_nodes));
     }
     let creates_control_plane = created.iter().any(|it| it.role == NodeRole::ControlPlane);
     let may_copy = !of_static_pods.is_empty() || plan.adopted().next().is_some();
     match (kubernetes, scope.recorded) {
         (Some(kubernetes), Some(now)) if creates_control_plane && may_copy => {
-            findings.extend(from_peer(site, kubernetes, (now, plan), &of_static_pods).await);
+            obstacles.extend(from_peer(site, kubernetes, (now, plan), &of_static_pods).await);
         }
         // A cluster that began from a backup has the backup's files.
         (_, None) if site.provider.nodes().await.is_ok_and(|it| it.is_empty()) => {
-            findings.extend(check_new_cluster(plan));
+            obstacles.extend(check_new_cluster(plan));
         }
         _ => {}
     }
-    findings
+    obstacles
 }
 
 /// Checks that new flags name files that are copied, and that the peer has everything that is copied.
@@ -153,7 +155,7 @@ async fn from_peer(
     kubernetes: &Kubernetes,
     (now, wanted): (&Plan, &Plan),
     settings: &[Setting<'_>],
-) -> Vec<Finding> {
+) -> Vec<Obstacle> {
     let (Ok(mut copied), Ok(peer)) =
         futures::join!(kubernetes.read_by_servers(), control_plane::member(site))
     else {
@@ -166,7 +168,7 @@ async fn from_peer(
             .iter()
             .all(|old| (old.component, old.value) != (it.component, it.value))
     };
-    let mut findings = Vec::new();
+    let mut obstacles = Vec::new();
     let mut needed = copied.clone();
     for setting in settings.iter().filter(is_new) {
         match copied
@@ -174,39 +176,33 @@ async fn from_peer(
             .any(|it| Utf8Path::new(setting.value).starts_with(it))
         {
             true => needed.push(setting.value.to_owned()),
-            false => findings.push(not_on_new_nodes(setting)),
+            false => obstacles.push(not_on_new_nodes(setting)),
         }
     }
     needed.sort();
     needed.dedup();
     let missing = failing(site, &peer, "test -e", needed.iter().map(String::as_str)).await;
-    findings.extend(missing.into_iter().map(|path| {
-        Finding::new(
-            Concern::Skippable(SkippableCheck::Flags),
+    obstacles.extend(missing.into_iter().map(|path| {
+        Obstacle::new(
+            CONCERN,
             Some(&peer),
             format!("{path} is missing; a flag or volume of the control plane names it, and new nodes get it from this node"),
-            "put it on every control-plane node".to_owned(),
+            "put it on every control-plane node",
         )
     }));
-    findings
+    obstacles
 }
 
-fn not_on_new_nodes(setting: &Setting<'_>) -> Finding {
+fn not_on_new_nodes(setting: &Setting<'_>) -> Obstacle {
     let fix = match setting.component {
         "apiServer" | "controllerManager" => {
             "remove the flag, or put the file in the certificate directory (by default /etc/kubernetes/pki) on the running control-plane nodes and name it there: new nodes get a copy"
         }
         _ => "remove the flag",
     };
-    Finding::new(
-        Concern::Skippable(SkippableCheck::Flags),
-        None,
-        format!(
-            "{} names {}, which a new node would not have",
-            setting.origin, setting.value
-        ),
-        fix.to_owned(),
-    )
+    let Setting { origin, value, .. } = setting;
+    let problem = format!("{origin} names {value}, which a new node would not have");
+    Obstacle::new(CONCERN, None, problem, fix)
 }
 
 #[cfg(test)]

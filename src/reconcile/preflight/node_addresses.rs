@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use regent_infra::site::SkippableCheck;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 
-use super::{Concern, Finding};
+use super::{Concern, Obstacle};
 
 /// A flag of a component, from `extraArgs` or from a patch.
 #[derive(Debug)]
@@ -90,14 +90,14 @@ fn in_patches(plan: &Plan) -> Vec<Setting<'_>> {
 }
 
 /// Checks the settings that the `created` nodes would get.
-pub(super) fn check(plan: &Plan, created: &[&NodePlan]) -> Vec<Finding> {
+pub(super) fn check(plan: &Plan, created: &[&NodePlan]) -> Vec<Obstacle> {
     let settings = extra_args(plan).into_iter().chain(in_patches(plan));
     settings
-        .filter_map(|it| finding(plan, created, &it))
+        .filter_map(|it| obstacle(plan, created, &it))
         .collect()
 }
 
-fn finding(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option<Finding> {
+fn obstacle(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option<Obstacle> {
     let created = created.iter().filter(|node| setting.reaches(node));
     let (flag, origin) = (
         setting.flag.to_lowercase().replace('-', ""),
@@ -139,7 +139,7 @@ fn finding(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option<
         return None;
     };
     let concern = Concern::Skippable(SkippableCheck::Flags);
-    Some(Finding::new(concern, None, problem, fix.to_owned()))
+    Some(Obstacle::new(concern, None, problem, fix))
 }
 
 /// The IP address in `ADDRESS`, `ADDRESS:PORT` or a URL.
@@ -163,8 +163,8 @@ mod tests {
 
     fn problems(plan: &Plan) -> Vec<String> {
         let created: Vec<_> = plan.nodes.iter().collect();
-        let findings = check(plan, &created).into_iter();
-        findings.map(|it| it.refusal.seen).collect()
+        let obstacles = check(plan, &created).into_iter();
+        obstacles.map(|it| it.refusal.seen).collect()
     }
 
     fn with_flag(control_plane: u8, flag: &str, value: &str) -> Plan {

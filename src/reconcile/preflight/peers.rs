@@ -8,7 +8,7 @@ use regent_model::event::chain;
 use regent_model::plan::{NodePlan, Plan};
 
 use super::scope::Scope;
-use super::{API_RETRY, Concern, Finding, Report};
+use super::{API_RETRY, Concern, Obstacle, Report};
 use crate::ReconcileError;
 use crate::actions::node_settings;
 use crate::peers::{self, Cluster, Gap, PeerCopy, Server};
@@ -53,11 +53,8 @@ pub(super) async fn check(
         (&node.name, gaps)
     });
     let compared: Vec<_> = compared.collect();
-    for (name, gaps) in stream::iter(compared)
-        .buffered(AT_ONCE)
-        .collect::<Vec<_>>()
-        .await
-    {
+    let compared: Vec<_> = stream::iter(compared).buffered(AT_ONCE).collect().await;
+    for (name, gaps) in compared {
         let gaps = gaps.unwrap_or_else(|error| {
             let why = chain(&error);
             report.warnings.push(format!(
@@ -65,18 +62,13 @@ pub(super) async fn check(
             ));
             Vec::new()
         });
-        for Gap {
-            refuses,
-            problem,
-            fix,
-        } in gaps
-        {
-            if refuses && !site.overrides.skip.contains(&SkippableCheck::Peers) {
+        for gap in gaps {
+            let (problem, fix) = (gap.problem, gap.fix);
+            if gap.refuses && !site.overrides.skip.contains(&SkippableCheck::Peers) {
                 let fix = format!("{fix}; to join without it, pass `--skip-check peers`");
                 let concern = Concern::Skippable(SkippableCheck::Peers);
-                report
-                    .findings
-                    .push(Finding::new(concern, Some(name), problem, fix));
+                let obstacle = Obstacle::new(concern, Some(name), problem, &fix);
+                report.obstacles.push(obstacle);
             } else {
                 report.warnings.push(format!("{name}: {problem}; {fix}"));
             }

@@ -15,32 +15,39 @@ use crate::operations::{reconfiguration, recreation, upgrade};
 
 /// What the user asked for.
 #[derive(Debug, Clone)]
-pub(crate) struct Operation<'a> {
+pub(crate) struct Request<'a> {
     /// The plan that the cluster is brought to.
     pub(crate) wanted: &'a Plan,
     /// Nodes to recreate although the plan does not ask for it.
     pub(crate) recreate: Vec<NodeName>,
     /// Whether they are recreated for a new image.
     pub(crate) renewal: bool,
+    /// Whether clients may use an API that the wanted version does not serve.
+    pub(crate) removed_apis: bool,
     /// Nodes whose disks are set aside, not deleted.
     pub(crate) lost: BTreeSet<NodeName>,
 }
 
-impl<'a> Operation<'a> {
+impl<'a> Request<'a> {
     /// Bringing the cluster to a plan, and nothing else.
     pub(crate) fn to(wanted: &'a Plan) -> Self {
         Self {
             wanted,
             recreate: Vec::new(),
             renewal: false,
+            removed_apis: false,
             lost: BTreeSet::new(),
         }
     }
 
+    /// Whether nodes are replaced, and nothing else changes.
+    pub(super) fn is_replacement(&self) -> bool {
+        !self.recreate.is_empty() && !self.renewal
+    }
+
     /// Whether the API may show nodes that an upgrade has yet to reach.
     pub(super) fn may_find_outdated_nodes(&self, record: &Record) -> bool {
-        let replaces = !self.recreate.is_empty() && !self.renewal;
-        !replaces && (record.is_upgraded_by(self.wanted) || !record.earlier.is_empty())
+        !self.is_replacement() && (record.is_upgraded_by(self.wanted) || !record.earlier.is_empty())
     }
 
     /// Whether possible data loss exits with 2. Upgrades and renewals are released with exit code 4 for it.
@@ -81,12 +88,12 @@ pub(super) enum Disk {
 impl<'a> Scope<'a> {
     /// `nodes` are the API's; without them, nodes that an upgrade has yet to reach are taken to be all.
     pub(super) fn of(
-        operation: &'a Operation<'a>,
+        request: &'a Request<'a>,
         record: &'a Record,
         domains: &Domains,
         nodes: &[NodeStatus],
     ) -> Self {
-        let (wanted, recorded) = (operation.wanted, record.plan.as_ref());
+        let (wanted, recorded) = (request.wanted, record.plan.as_ref());
         let (planned, before) = (wanted.indexed(), recorded.map(Plan::indexed));
         let known = NodeStatus::by_name(nodes);
         let mut existing = HashMap::new();
@@ -94,9 +101,9 @@ impl<'a> Scope<'a> {
             existing.entry(node.name.as_str()).or_insert(node);
         }
         let mut recreated: BTreeSet<_> = recreation::others(recorded, wanted).into_iter().collect();
-        recreated.extend(operation.recreate.iter().cloned());
+        recreated.extend(request.recreate.iter().cloned());
         let mut upgraded = BTreeSet::new();
-        if operation.may_find_outdated_nodes(record) {
+        if request.may_find_outdated_nodes(record) {
             for (name, version) in outdated(wanted, recorded, nodes) {
                 match upgrade::is_in_place(wanted, version) {
                     true => upgraded.insert(name),
@@ -106,7 +113,7 @@ impl<'a> Scope<'a> {
                 };
             }
         }
-        let exists = |name: &NodeName| domains.contains_key(name) && !operation.lost.contains(name);
+        let exists = |name: &NodeName| domains.contains_key(name) && !request.lost.contains(name);
         let removed = domains.keys().filter(|name| planned.node(name).is_none());
         let leaving = removed.chain(&recreated).filter(|name| exists(name));
         let leaving = leaving.filter_map(|name| match existing.get(name.as_str()) {
@@ -143,7 +150,7 @@ impl<'a> Scope<'a> {
                 .collect(),
             in_flux: !added.is_empty() || nodes.iter().any(|node| node.leaving.is_some()),
             joining: &added | &recreated,
-            lost: &operation.lost,
+            lost: &request.lost,
         }
     }
 

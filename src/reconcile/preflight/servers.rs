@@ -9,7 +9,7 @@ use regent_model::fan_out::on_nodes;
 use regent_model::plan::{NodeKind, NodePlan};
 
 use super::scope::Scope;
-use super::{Concern, Finding};
+use super::{Concern, Obstacle};
 use crate::actions::endpoint_reachability;
 use crate::lookup::try_script;
 use crate::{ReconcileError, Refusal};
@@ -20,7 +20,7 @@ const UPGRADE_MIB: u64 = 1024;
 const CONCERN: Concern = Concern::Skippable(SkippableCheck::Servers);
 
 /// `nodes` are the API's.
-pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) -> Vec<Finding> {
+pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) -> Vec<Obstacle> {
     let Some(recorded) = scope.recorded else {
         return Vec::new();
     };
@@ -41,38 +41,30 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) 
                 _ => Vec::new(),
             }
         });
-    let mut findings = on_nodes(of_hosts).await.concat();
+    let refusals = on_nodes(of_hosts).await.concat();
     let mut added = scope.created();
     added.retain(|node| node.kind() == NodeKind::Host && recorded.node(&node.name).is_none());
     let nodes = NodeStatus::by_name(nodes);
     let namesakes = added
         .into_iter()
         .filter_map(|node| name_in_use(node, nodes.get(node.name.as_str())?));
-    findings.extend(namesakes);
-    findings
-}
-
-fn finding(refusal: Refusal) -> Finding {
-    Finding::new(CONCERN, refusal.node.as_ref(), refusal.seen, refusal.mend)
+    let obstacle = |it: Refusal| Obstacle::new(CONCERN, it.node.as_ref(), it.seen, &it.mend);
+    let refusals = refusals.into_iter().chain(namesakes);
+    refusals.map(obstacle).collect()
 }
 
 /// Every node's kubeconfigs change with the endpoint, and its kubelet and kube-proxy must then connect directly.
-async fn follows_endpoint(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Finding> {
-    match endpoint_reachability::proxied_clients(site, scope.wanted, node).await {
-        Ok(refusals) => refusals.into_iter().map(finding).collect(),
-        Err(error) => vec![Finding::new(
-            CONCERN,
-            Some(&node.name),
-            format!(
-                "it cannot be pointed at the new endpoint: {}",
-                chain(&error)
-            ),
-            "start its server, or remove it from cluster.yaml and pass it to `--lost`".to_owned(),
-        )],
-    }
+async fn follows_endpoint(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Refusal> {
+    let proxied = endpoint_reachability::proxied_clients(site, scope.wanted, node).await;
+    proxied.unwrap_or_else(|error| {
+        let why = chain(&error);
+        let problem = format!("it cannot be pointed at the new endpoint: {why}");
+        let fix = "start its server, or remove it from cluster.yaml and pass it to `--lost`";
+        vec![Refusal::on(&node.name, problem, fix)]
+    })
 }
 
-async fn is_needed(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Finding> {
+async fn is_needed(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Refusal> {
     // The check asks the nodes that stay. In a dry run, the site has the recorded plan.
     let mut staying = site.clone();
     staying.plan = scope.wanted.clone();
@@ -81,28 +73,21 @@ async fn is_needed(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Vec<Findi
         .nodes
         .retain(|it| site.node(&it.name).is_some());
     match endpoint_reachability::check_not_needed(&staying, &node.name).await {
-        Err(ReconcileError::Refused(refusals)) => refusals.into_iter().map(finding).collect(),
+        Err(ReconcileError::Refused(refusals)) => refusals,
         // The drain checks again, and reports other errors.
         _ => Vec::new(),
     }
 }
 
 /// None if the node does not answer: the operation reports that itself.
-async fn lacks_space(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Option<Finding> {
+async fn lacks_space(site: &Site, scope: &Scope<'_>, node: &NodePlan) -> Option<Refusal> {
     let script = script_file!("../scripts/print-upgrade-space.sh").plain();
     let output = try_script(site, &node.name, &script).await?;
     // The only member keeps a copy of its data.
     let copies_data = node.has_member() && scope.wanted.etcd_nodes().count() == 1;
     let (free, needed) = space(&output, copies_data)?;
     let problem = format!("the upgrade needs {needed} MiB below /var/lib, and {free} MiB are free");
-    (free < needed).then(|| {
-        Finding::new(
-            CONCERN,
-            Some(&node.name),
-            problem,
-            "free some disk space there".to_owned(),
-        )
-    })
+    (free < needed).then(|| Refusal::on(&node.name, problem, "free some disk space there"))
 }
 
 /// The free and the needed MiB, from the output of `print-upgrade-space.sh`.
@@ -116,15 +101,12 @@ fn space(output: &str, copies_data: bool) -> Option<(u64, u64)> {
 }
 
 /// The join would delete a Node of the same name as a leftover.
-fn name_in_use(node: &NodePlan, namesake: &NodeStatus) -> Option<Finding> {
+fn name_in_use(node: &NodePlan, namesake: &NodeStatus) -> Option<Refusal> {
     let address = namesake.address.as_ref()?;
     (namesake.ready && *address != node.address.to_string()).then(|| {
-        Finding::new(
-            CONCERN,
-            Some(&node.name),
-            format!("the cluster already has a Ready Node of that name, at {address}"),
-            "give the new machine another `name` in cluster.yaml".to_owned(),
-        )
+        let problem = format!("the cluster already has a Ready Node of that name, at {address}");
+        let fix = "give the new machine another `name` in cluster.yaml";
+        Refusal::on(&node.name, problem, fix)
     })
 }
 

@@ -7,7 +7,7 @@ use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole};
 
 use super::scope::Scope;
-use super::{Concern, Finding};
+use super::{Concern, Obstacle};
 use crate::lookup::try_script;
 
 /// A program, and the package that has it on Debian and on the RHEL family.
@@ -41,31 +41,26 @@ const TO_RECONFIGURE: &[Tool] = &[SYSTEMD_RUN, ("find", "findutils")];
 /// Creating a bootstrap token for other nodes and handing them files.
 const TO_ADMIT: &[Tool] = &[KUBEADM, SYSTEMD_RUN, TAR];
 
-pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Finding> {
+pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Obstacle> {
     let hosts = scope.recorded.into_iter().flat_map(|plan| plan.hosts());
-    let findings = hosts.map(async |node| {
+    let obstacles = hosts.map(async |node| {
         let tools = needed(node, scope);
-        let missing = failing(
-            site,
-            &node.name,
-            "command -v",
-            tools.iter().map(|(it, _)| *it),
-        )
-        .await;
+        let programs = tools.iter().map(|(program, _)| *program);
+        let missing = failing(site, &node.name, "command -v", programs).await;
         let missing = tools
             .into_iter()
             .filter(|(tool, _)| missing.iter().any(|it| it == tool));
-        let findings = missing.map(|(tool, package)| {
-            Finding::new(
+        let obstacles = missing.map(|(tool, package)| {
+            Obstacle::new(
                 Concern::Skippable(SkippableCheck::Tools),
                 Some(&node.name),
                 format!("this operation runs `{tool}`, which is not on root's PATH"),
-                format!("install the package {package}"),
+                &format!("install the package {package}"),
             )
         });
-        findings.collect::<Vec<_>>()
+        obstacles.collect::<Vec<_>>()
     });
-    on_nodes(findings).await.into_iter().flatten().collect()
+    on_nodes(obstacles).await.into_iter().flatten().collect()
 }
 
 fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {

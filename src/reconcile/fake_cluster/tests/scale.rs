@@ -19,7 +19,7 @@ use crate::actions::connectivity;
 use crate::lookup::connect_api;
 use crate::observe::state::ObservedState;
 use crate::operations::status;
-use crate::preflight::{self, Operation};
+use crate::preflight::{self, Request};
 use crate::{Action, Next, ObserveTimeouts, next, observe, planner};
 
 /// Long enough for any test machine.
@@ -94,8 +94,8 @@ async fn cost(bench: &Bench, nodes: usize) -> Cost {
     }
     let changes = parts.measure("difference", async { difference(plan, &resized) });
     assert_eq!(changes.await.len(), 1);
-    let operation = Operation::to(&resized);
-    let report = Box::pin(preflight::check(site, &operation));
+    let request = Request::to(&resized);
+    let report = Box::pin(preflight::check(site, &request));
     let report = parts.measure("preflight", report).await.unwrap();
     assert_eq!(report.conclude(site), []);
 
