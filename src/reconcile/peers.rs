@@ -181,7 +181,7 @@ fn candidates(
                 peer.role != node.role,
                 !conditions.any(|it| it["type"] == "Ready" && it["status"] == "True"),
                 status["nodeInfo"]["kubeletVersion"] != version.tag(),
-                peer.kind() != NodeKind::Adopted,
+                peer.kind().is_installed_by_regent(),
             );
             Some((rank, peer))
         });

@@ -166,7 +166,7 @@ pub(crate) async fn is_initialized(site: &Site, node: &NodePlan) -> Result<bool,
 /// The script that fails unless a control-plane node has every file that kubeadm creates there.
 pub(crate) fn require_kubeadm_files(node: &NodePlan) -> String {
     let mut files = whole(node);
-    if node.external_etcd && node.adopted {
+    if node.external_etcd && !node.kind().is_installed_by_regent() {
         // Its owner may keep these elsewhere.
         files.retain(|file| !ETCD_CLIENT.contains(file));
     }

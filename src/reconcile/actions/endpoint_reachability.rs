@@ -12,7 +12,7 @@ use regent_infra::site::Site;
 use regent_model::config::Endpoint;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 
 use crate::actions::control_plane;
 use crate::actions::control_plane::ASK;
@@ -112,9 +112,8 @@ fn matches_no_proxy(host: &str, port: u16, exceptions: &str) -> bool {
 /// that is down, or belongs to another cluster, serves no such clients.
 pub(crate) async fn check_not_needed(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let node = known(site, name).ok();
-    let Some(node) =
-        node.filter(|node| node.kind() == NodeKind::Adopted && node.role == NodeRole::ControlPlane)
-    else {
+    let node = node.filter(|it| it.role == NodeRole::ControlPlane);
+    let Some(node) = node.filter(|it| !it.kind().is_installed_by_regent()) else {
         return Ok(());
     };
     // An adopted node that the user has declared lost has no server in its plan.
@@ -138,10 +137,8 @@ async fn is_dead(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
 
 async fn holds_virtual_ip(site: &Site, node: &NodePlan) -> Result<Option<Refusal>, ReconcileError> {
     let endpoint = site.plan.network.endpoint;
-    let is_last = site
-        .plan
-        .control_plane()
-        .all(|other| other.kind() != NodeKind::Adopted);
+    let mut control_plane = site.plan.control_plane();
+    let is_last = control_plane.all(|other| other.kind().is_installed_by_regent());
     let is_virtual_ip = site.plan.external_balancer() && endpoint != node.address;
     if !is_last || !is_virtual_ip {
         return Ok(None);

@@ -182,7 +182,7 @@ async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials
     // One process reads all files, because each costs the node milliseconds. `tail` prints each file's name, and
     // continues after a missing file.
     let read = ["tail", "--verbose", "--lines=+1", own].into_iter();
-    let read = match node.adopted && node.external_etcd {
+    let read = match !node.kind().is_installed_by_regent() && node.external_etcd {
         // The owner chose where the files are.
         true => {
             let script = script_file!("../scripts/print-etcd-client-files.sh");

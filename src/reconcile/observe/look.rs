@@ -14,7 +14,7 @@ use regent_model::event::chain;
 use regent_model::node_time;
 use regent_model::plan::render::backup::id_for;
 use regent_model::plan::render::balancer::Balancer;
-use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
+use regent_model::plan::{NodePlan, NodeRole, Plan, PlannedFile};
 
 use super::ObserveTimeouts;
 use super::certificates::{Certificate, Certificates, certificates};
@@ -82,7 +82,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
             " | sed -n '1s/ .*//p')\"\n",
         ]);
     }
-    if node.kind() == NodeKind::Adopted {
+    if !node.kind().is_installed_by_regent() {
         script += &script_file!("../scripts/observe-other-runtime.sh").plain();
     }
     if node.role != NodeRole::LoadBalancer {
@@ -90,7 +90,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
         let mut certificates = CERTIFICATES.to_vec();
         if node.role == NodeRole::ControlPlane && plan.existing_etcd.is_some() {
             script += &script_file!("../scripts/observe-etcd-client.sh").plain();
-            if node.kind() == NodeKind::Adopted {
+            if !node.kind().is_installed_by_regent() {
                 script += API_FLAG;
                 script +=
                     &script_file!("../scripts/observe-etcd-client-files.sh").with(ETCD_CLIENT);

@@ -6,7 +6,7 @@ use regent_clients::kubernetes::NodeStatus;
 use regent_infra::provider::DomainState;
 use regent_model::config::Endpoint;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 
 use super::{Action, Facts, Next, Refusal, RefusalKind, ResetReason};
 use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
@@ -16,14 +16,12 @@ use crate::observe::state::{Kubeadm, ObservedState};
 /// endpoint is still a single node's address.
 pub(crate) fn before_up(wanted: &Plan) -> ObservedState {
     let mut observed = ObservedState::default();
-    let Some(first) = wanted
-        .control_plane()
-        .find(|node| node.kind() == NodeKind::Adopted)
-    else {
+    let exists = |node: &NodePlan| !node.kind().is_installed_by_regent();
+    let Some(first) = wanted.control_plane().find(|node| exists(node)) else {
         return observed;
     };
     let mut made = wanted.clone();
-    made.nodes.retain(|node| node.kind() == NodeKind::Adopted);
+    made.nodes.retain(exists);
     if wanted.load_balancers().next().is_some() {
         (made.endpoint, made.network.endpoint) = (Endpoint::None, first.address);
     }

@@ -49,7 +49,9 @@ pub struct Assembled {
 /// Whether a cluster's backups are made this way: no node of regent's has a stacked etcd member.
 pub fn is_assembled(plan: &Plan) -> bool {
     let mut nodes = plan.control_plane();
-    nodes.all(|node| node.adopted || (node.external_etcd && node.kind().is_on_server()))
+    nodes.all(|node| {
+        !node.kind().is_installed_by_regent() || (node.external_etcd && node.kind().is_on_server())
+    })
 }
 
 /// Makes a backup through the first control-plane node whose backup passes the restore's checks, or else through any
