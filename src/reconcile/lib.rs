@@ -13,6 +13,8 @@ mod failpoint;
 #[cfg(test)]
 mod fake_cluster;
 mod fingerprint;
+#[cfg(test)]
+mod fixture;
 pub mod image_cache;
 mod lab_services;
 mod lookup;

@@ -97,6 +97,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::superseded;
+    use crate::fixture::assert_contains;
     use crate::planner::after_up;
 
     #[test]
@@ -109,10 +110,8 @@ mod tests {
         assert_eq!(superseded(None, &etcd), Ok(()));
         assert_eq!(superseded(Some(9), &etcd), Ok(()));
         let why = superseded(Some(10), &etcd).unwrap_err();
-        assert!(
-            why.contains("revision 10") && why.contains("up to 9"),
-            "{why}"
-        );
+        assert_contains(&why, "revision 10");
+        assert_contains(&why, "up to 9");
         // Members of another cluster do not count.
         etcd.statuses
             .values_mut()

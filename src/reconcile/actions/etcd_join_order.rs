@@ -83,6 +83,7 @@ pub(crate) fn add_and_promote_learner(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::node_at;
 
     #[test]
     fn no_kubelet_uses_the_endpoint_during_an_upgrade() {
@@ -91,10 +92,7 @@ mod tests {
             ("1.36.3", ["v1.36.3", "v1.35.4"], false),
             ("1.34.4", ["v1.34.4", "v1.34.4"], false),
         ] {
-            let nodes = others.map(|kubelet| NodeStatus {
-                kubelet: kubelet.to_owned(),
-                ..NodeStatus::default()
-            });
+            let nodes = others.map(|kubelet| node_at("", kubelet));
             assert_eq!(is_harmless(version.parse().unwrap(), &nodes), goes);
         }
     }

@@ -198,6 +198,37 @@ impl Bench {
         self.truth.disk(&node.parse().unwrap())
     }
 
+    /// Reads a file on a node.
+    pub(super) fn read(&self, node: &str, path: &str) -> String {
+        fs::read_to_string(self.disk(node).join(path)).unwrap()
+    }
+
+    /// Writes a file on a node, with its directories.
+    pub(super) fn write(&self, node: &str, path: &str, text: &str) {
+        let file = self.disk(node).join(path);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+
+    /// The path of a file in the directory that all nodes share.
+    pub(super) fn shared(&self, name: &str) -> Utf8PathBuf {
+        self.truth.root.join("cluster").join(name)
+    }
+
+    /// The identifiers of etcd's members.
+    pub(super) fn member_ids(&self) -> Vec<String> {
+        let members = self.truth.members().into_iter();
+        members.map(|member| member.id).collect()
+    }
+
+    /// Asserts that these are among the [`steps`](Self::steps), and returns all.
+    #[track_caller]
+    pub(super) fn assert_steps(&self, expected: &[&str]) -> BTreeSet<String> {
+        let steps = self.steps();
+        assert!(expected.iter().all(|it| steps.contains(*it)), "{steps:?}");
+        steps
+    }
+
     pub(super) async fn cut(&self, node: &str) {
         let node = node.parse().unwrap();
         self.provider.inject(&node, Fault::PowerCut).await.unwrap();

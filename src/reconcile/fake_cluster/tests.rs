@@ -20,6 +20,9 @@ mod token_lifetime;
 mod tokens;
 mod versions;
 
+use std::fmt::Debug;
+use std::time::Duration;
+
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use regent_infra::lab::Lab;
@@ -41,6 +44,21 @@ fn on_threads(test: impl AsyncFnOnce() + Send) {
             std::panic::resume_unwind(panic);
         }
     });
+}
+
+/// Returns once a condition holds, checking it every `millis` milliseconds.
+async fn poll_every(millis: u64, holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+    }
+}
+
+/// Runs an operation, and kills it at a moment that must come before its end.
+async fn kill_when(moment: impl Future<Output = ()>, regent: impl Future<Output: Debug>) {
+    tokio::select! {
+        result = regent => panic!("it ended before it was killed: {result:?}"),
+        () = moment => {}
+    }
 }
 
 async fn assert_healthy(bench: &Bench, after: &str) {

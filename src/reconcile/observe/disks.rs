@@ -70,7 +70,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::Inside;
+    use crate::fixture::guest;
     use crate::planner::after_up;
 
     #[test]
@@ -81,9 +81,8 @@ mod tests {
             examine_disks(&plan, &observed),
             [finding(SUBJECT, fine("complete on every node"))]
         );
-        if let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&"m2".parse().unwrap()) {
-            guest.kubeadm.files.remove("admin.conf");
-        }
+        let files = &mut guest(&mut observed, "m2").kubeadm.files;
+        files.remove("admin.conf");
         let what = "m2 lacks admin.conf: if the other control-plane nodes fail, the cluster cannot be administered from this \
          one";
         let lacking = missing(what, "run `regent up` (step `restore`)");

@@ -20,6 +20,7 @@ use crate::lookup::leaving;
 use crate::observe::state::Etcd;
 
 /// One member's answers: its status, its local member list, and the list from a quorum read.
+#[derive(Clone)]
 pub(crate) struct MemberAnswers {
     pub(crate) node: NodeName,
     pub(crate) status: Option<MemberStatus>,
@@ -290,9 +291,9 @@ mod tests {
     }
 
     /// Runs the check for each rotation of the answers.
-    fn in_any_order(answers: impl Fn() -> Vec<MemberAnswers>, check: impl Fn(Etcd)) {
-        for at in 0..answers().len() {
-            let mut turned = answers();
+    fn in_any_order(answers: &[MemberAnswers], check: impl Fn(Etcd)) {
+        for at in 0..answers.len() {
+            let mut turned = answers.to_vec();
             turned.rotate_left(at);
             check(merge_answers(turned));
         }
@@ -309,14 +310,12 @@ mod tests {
         // m1 was bootstrapped again by mistake and is its own quorum. In the second case it has its old IDs, as kubeadm
         // gives them.
         for cluster in [9, 7] {
-            let answers = || {
-                vec![
-                    answers(1, cluster, 99, &[1], true),
-                    answers(2, 7, 5, &[1, 2, 3], true),
-                    answers(3, 7, 5, &[1, 2, 3], true),
-                ]
-            };
-            in_any_order(answers, |etcd| {
+            let all = [
+                answers(1, cluster, 99, &[1], true),
+                answers(2, 7, 5, &[1, 2, 3], true),
+                answers(3, 7, 5, &[1, 2, 3], true),
+            ];
+            in_any_order(&all, |etcd| {
                 assert!(etcd.quorum);
                 assert_eq!((etcd.cluster, ids(&etcd)), (7, vec![1, 2, 3]));
                 assert!(etcd.stray(&m1));
@@ -324,13 +323,11 @@ mod tests {
             });
         }
         // Without a quorum, the most advanced member's list counts.
-        let answers = || {
-            vec![
-                answers(1, 7, 4, &[1], false),
-                answers(2, 7, 5, &[1, 2, 3], false),
-            ]
-        };
-        in_any_order(answers, |etcd| {
+        let all = [
+            answers(1, 7, 4, &[1], false),
+            answers(2, 7, 5, &[1, 2, 3], false),
+        ];
+        in_any_order(&all, |etcd| {
             assert!(!etcd.quorum);
             assert_eq!(ids(&etcd), [1, 2, 3]);
         });
@@ -342,13 +339,11 @@ mod tests {
     #[test]
     fn a_rebootstrapped_member_is_not_the_quorum() {
         for revision in [3, 99] {
-            let answers = || {
-                vec![
-                    answers(1, 7, revision, &[1], true),
-                    answers(2, 7, 50, &[1, 2], false),
-                ]
-            };
-            in_any_order(answers, |etcd| {
+            let all = [
+                answers(1, 7, revision, &[1], true),
+                answers(2, 7, 50, &[1, 2], false),
+            ];
+            in_any_order(&all, |etcd| {
                 assert!(!etcd.quorum);
                 assert_eq!(ids(&etcd), [1, 2]);
                 assert_eq!(etcd.silent(), ["m1"]);
@@ -356,12 +351,10 @@ mod tests {
             });
         }
         // m2 was removed and knows it. It exits within a second.
-        let answers = || {
-            vec![
-                answers(1, 7, 50, &[1], true),
-                answers(2, 7, 50, &[1], false),
-            ]
-        };
-        in_any_order(answers, |etcd| assert!(etcd.quorum && ids(&etcd) == [1]));
+        let all = [
+            answers(1, 7, 50, &[1], true),
+            answers(2, 7, 50, &[1], false),
+        ];
+        in_any_order(&all, |etcd| assert!(etcd.quorum && ids(&etcd) == [1]));
     }
 }

@@ -59,17 +59,16 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
+    use crate::fixture::api;
+    use crate::next;
     use crate::observe::health::checks;
     use crate::planner::after_up;
-    use crate::{Api, next};
 
     #[test]
     fn a_cluster_without_kube_proxy_or_coredns_is_not_asked_for_them() {
         let plan = planned(|_| {});
         let mut observed = after_up(&plan);
-        let Api::Answers(api) = &mut observed.api else {
-            panic!("{:?}", observed.api)
-        };
+        let api = api(&mut observed);
         let missing = [
             "Deployment kube-system/coredns",
             "Service kube-system/kube-dns",

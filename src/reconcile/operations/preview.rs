@@ -209,7 +209,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::Api;
+    use crate::fixture::{api, assert_contains};
     use crate::operations::upgrade::tests::of;
     use crate::planner::after_up;
 
@@ -279,9 +279,7 @@ mod tests {
     /// The preview for a cluster that differs from its plan only in the version.
     fn upgraded(now: &Plan, wanted: &Plan) -> String {
         let mut observed = after_up(now);
-        let Api::Answers(api) = &mut observed.api else {
-            panic!("{:?}", observed.api)
-        };
+        let api = api(&mut observed);
         api.told = Some(KubeadmSettings::of(now).unwrap());
         let proxy = format!("registry.k8s.io/kube-proxy:v{}", now.kubernetes);
         api.addons = [("kube-proxy".to_owned(), proxy)].into();
@@ -344,20 +342,15 @@ mod tests {
             ..ReconcileProgress::default()
         };
         let text = Preview::of_first(&plan(1), run).to_string();
-        assert!(
-            text.contains("the keys and etcd's data from the backup"),
-            "{text}"
-        );
+        assert_contains(&text, "the keys and etcd's data from the backup");
         assert!(!text.contains("create the cluster's CA"), "{text}");
     }
 
     #[test]
     fn nodes_with_disks_are_only_started() {
         let text = Preview::of_stopped(&plan(1)).to_string();
-        assert!(
-            text.contains("m1: start") && text.contains("w1: start"),
-            "{text}"
-        );
+        assert_contains(&text, "m1: start");
+        assert_contains(&text, "w1: start");
         assert!(!text.contains("kubeadm"), "{text}");
     }
 

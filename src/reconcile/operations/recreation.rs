@@ -100,6 +100,7 @@ mod tests {
     use regent_model::fixture::planned as plan;
 
     use super::*;
+    use crate::fixture::strings;
 
     #[test]
     fn node_with_changed_settings_is_recreated() {
@@ -114,10 +115,7 @@ mod tests {
                 (spec.load_balancer.count, spec.load_balancer.memory) = (2, Memory::gib(memory));
             })
         };
-        let names = |now: Option<&Plan>, wanted: &Plan| -> Vec<String> {
-            let names = others(now, wanted).into_iter();
-            names.map(|name| name.to_string()).collect()
-        };
+        let names = |now: Option<&Plan>, wanted: &Plan| strings(others(now, wanted));
         // A new node is created with the wanted size.
         assert_eq!(names(Some(&now), &wanted), ["w1", "w2"]);
         assert_eq!(names(Some(&two(2)), &two(1)), ["lb1", "lb2"]);

@@ -209,16 +209,12 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
+    use crate::fixture::lost_image;
 
     /// A cluster on servers can be restored even if the local store was cleared.
     #[test]
     fn servers_keep_the_image_that_the_store_has_lost() {
-        let lost = NodeImage {
-            root: "/nowhere".into(),
-            containerd: "/nowhere".into(),
-            machine: None,
-            parts: Vec::new(),
-        };
+        let lost = lost_image();
         let mut plan = planned(|_| {});
         assert!(need(&lost, &plan, &[]).is_err());
         plan.connect = Connect::Machines;

@@ -275,11 +275,11 @@ fn member_role(status: Option<&MemberStatus>) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use regent_clients::kubernetes;
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::observe::state::{Api, Inside};
+    use crate::fixture::{api, node_at};
+    use crate::observe::state::Inside;
     use crate::planner::after_up;
 
     #[test]
@@ -309,22 +309,11 @@ mod tests {
     fn node_that_holds_back_the_addons_is_named() {
         let plan = planned(|_| {});
         let mut observed = after_up(&plan);
-        let Api::Answers(api) = &mut observed.api else {
-            panic!("{:?}", observed.api)
-        };
-        let stranger = |kubelet: &str| kubernetes::NodeStatus {
-            name: "stranger".to_owned(),
-            kubelet: kubelet.to_owned(),
-            ..Default::default()
-        };
-        api.nodes.push(stranger("v1.2.3"));
+        api(&mut observed).nodes.push(node_at("stranger", "v1.2.3"));
         let old = "registry.k8s.io/kube-proxy:v1.2.3";
-        api.addons = [("kube-proxy".to_owned(), old.to_owned())].into();
+        api(&mut observed).addons = [("kube-proxy".to_owned(), old.to_owned())].into();
         assert_eq!(of(&plan, &observed).behind, ["stranger"]);
-        if let Api::Answers(api) = &mut observed.api {
-            api.nodes.pop();
-            api.nodes.push(stranger(&plan.kubernetes.tag()));
-        }
+        api(&mut observed).nodes.last_mut().unwrap().kubelet = plan.kubernetes.tag();
         assert_eq!(of(&plan, &observed).behind, [""; 0]);
     }
 

@@ -293,39 +293,32 @@ pub(crate) mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
+    use crate::fixture::{node_at, strings};
 
     /// The plan of a cluster with this Kubernetes version.
     pub(crate) fn of(kubernetes: &str) -> Plan {
         planned(|spec| spec.kubernetes = kubernetes.parse().unwrap())
     }
 
+    fn adopted(mut plan: Plan) -> Plan {
+        plan.nodes.iter_mut().for_each(|node| node.adopted = true);
+        plan
+    }
+
     #[test]
     fn outdated_nodes_are_listed_control_plane_first() {
         let newest = Versions::known().built.keys().last().unwrap();
         let wanted = of(&newest.to_string());
-        let node = |name: &str, kubelet: &str| NodeStatus {
-            name: name.to_owned(),
-            kubelet: kubelet.to_owned(),
-            ..NodeStatus::default()
-        };
         let new = newest.tag();
         let nodes = [
-            node("w1", "v1.2.3"),
-            node("stranger", "v1.2.3"),
-            node("m2", "v1.2.3"),
-            node("m1", &new),
+            node_at("w1", "v1.2.3"),
+            node_at("stranger", "v1.2.3"),
+            node_at("m2", "v1.2.3"),
+            node_at("m1", &new),
         ];
-        let names: Vec<_> = outdated(&wanted, &nodes)
-            .iter()
-            .map(NodeName::to_string)
-            .collect();
-        assert_eq!(names, ["m2", "w1"]);
-        let (mut adopted, ahead) = (wanted.clone(), [node("m1", "v1.99.0")]);
-        adopted
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.adopted = true);
-        let counts = [wanted, adopted].map(|plan| outdated(&plan, &ahead).len());
+        assert_eq!(strings(outdated(&wanted, &nodes)), ["m2", "w1"]);
+        let ahead = [node_at("m1", "v1.99.0")];
+        let counts = [wanted.clone(), adopted(wanted)].map(|plan| outdated(&plan, &ahead).len());
         assert_eq!(counts, [1, 0]);
     }
 
@@ -372,12 +365,7 @@ pub(crate) mod tests {
         };
         assert_eq!(refused(plan(1, old), in_place(1, new)), None);
         assert!(refused(plan(1, new), in_place(1, old)).is_some());
-        let mut adopted = in_place(1, old);
-        adopted
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.adopted = true);
-        assert_eq!(refused(plan(1, new), adopted), None);
+        assert_eq!(refused(plan(1, new), adopted(in_place(1, old))), None);
         // With two members, etcd loses its quorum when either is down.
         let said = refused(plan(2, old), in_place(2, new)).unwrap();
         assert!(said.contains("etcd has two members"), "{said}");
@@ -385,8 +373,7 @@ pub(crate) mod tests {
         assert_eq!(refused(plan(2, new), in_place(2, old)), None);
         assert_eq!(refused(plan(2, new), in_place(2, new)), None);
         assert_eq!(refused(plan(2, old), in_place(3, new)), None);
-        let mut hosts = plan(2, new);
-        hosts.nodes.iter_mut().for_each(|node| node.adopted = true);
+        let hosts = adopted(plan(2, new));
         assert!(is_in_place(&hosts, old));
         assert_eq!(refused(plan(2, old), hosts), None);
         let mut apart = in_place(2, new);

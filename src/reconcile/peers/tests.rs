@@ -10,6 +10,7 @@ use super::replica::Replica;
 use super::static_pods::tests::pod;
 use super::static_pods::words;
 use super::*;
+use crate::fixture::assert_contains;
 
 /// The adopted control-plane node `server1` at 192.0.2.11, and a new one, `server2`, at 192.0.2.12.
 fn plan() -> Plan {
@@ -68,6 +69,18 @@ impl Case {
         self.with(|_, replica| replica)
     }
 
+    /// The gaps of a server that meets no requirement, next to a peer that meets all or none.
+    fn unmet(
+        &self,
+        peer_has: bool,
+        of: impl Fn(&Pair<'_>, &Replica) -> Vec<Requirement>,
+    ) -> String {
+        let requirements = self.with(|pair, replica| of(pair, &replica));
+        let questions = requirements.iter().map(|it| it.question.clone());
+        let peer = questions.filter(|_| peer_has).collect();
+        described(&comparison::unmet(requirements, &peer, &BTreeSet::new()))
+    }
+
     /// The pods of the new node, on which kubeadm renders these.
     fn merged(&self, rendered: &[Value]) -> Vec<MergedPod> {
         let name = |pod: &Value| format!("{}.yaml", facts::text(&pod["metadata"]["name"]));
@@ -90,13 +103,6 @@ fn described(gaps: &[Gap]) -> String {
     gaps.iter()
         .map(|it| format!("{}: {}; {}\n", kind(it), it.problem, it.fix))
         .collect()
-}
-
-/// The gaps of a server that meets no requirement, next to a peer that meets all or none.
-fn unmet(requirements: Vec<Requirement>, peer_has: bool) -> String {
-    let questions = requirements.iter().map(|it| it.question.clone());
-    let peer = questions.filter(|_| peer_has).collect();
-    described(&comparison::unmet(requirements, &peer, &BTreeSet::new()))
 }
 
 fn kubelet_flags(replica: &Replica) -> String {
@@ -161,13 +167,13 @@ fn case_node_ip_flag_is_adapted_for_a_host_node() {
     );
     assert!(pods[0].patch.is_some());
     let gaps = described(&case.replica().gaps);
-    assert!(
-        gaps.contains("refused: --bind-address of kube-apiserver listens on 10.0.0.11"),
-        "{gaps}"
+    assert_contains(
+        &gaps,
+        "refused: --bind-address of kube-apiserver listens on 10.0.0.11",
     );
-    assert!(
-        gaps.contains("warning: --oidc-issuer-url of kube-apiserver names 192.0.2.11"),
-        "{gaps}"
+    assert_contains(
+        &gaps,
+        "warning: --oidc-issuer-url of kube-apiserver names 192.0.2.11",
     );
 }
 
@@ -264,10 +270,9 @@ fn case_nfs_volume_is_named_before_a_join() {
                 ..LabelsAndTaints::default()
             },
         );
-        unmet(
-            case.with(|pair, replica| comparison::of_workloads(pair, &replica, &needs)),
-            peer_has,
-        )
+        case.unmet(peer_has, |pair, replica| {
+            comparison::of_workloads(pair, replica, &needs)
+        })
     };
     assert_eq!(
         gaps("system debian 13", &[], true),
@@ -311,10 +316,9 @@ fn only_the_host_paths_that_nothing_creates_are_required() {
     let needs =
         Workloads::of(Vec::new(), sets.into()).needs("server2", &LabelsAndTaints::default());
     let case = Case::new(&[], &[], &[]);
-    let gaps = unmet(
-        case.with(|pair, replica| comparison::of_workloads(pair, &replica, &needs)),
-        true,
-    );
+    let gaps = case.unmet(true, |pair, replica| {
+        comparison::of_workloads(pair, replica, &needs)
+    });
     let gaps: Vec<_> = gaps.lines().filter_map(|it| it.split(',').next()).collect();
     assert_eq!(
         gaps,
@@ -337,13 +341,13 @@ fn case_host_trust_is_compared() {
         ("/usr/local/share/ca-certificates/corp.crt", &pem),
     ];
     let api_server = pod("kube-apiserver", "--oidc-issuer-url=https://login.corp/k8s");
-    let requirements =
-        Case::new(&[], &files, std::slice::from_ref(&api_server)).with(|pair, replica| {
-            let mut all = comparison::of_host_names(pair, &api_server.to_string());
-            all.extend(comparison::of_authorities(pair, &replica));
-            all
-        });
-    insta::assert_snapshot!(unmet(requirements, true), @r"
+    let case = Case::new(&[], &files, std::slice::from_ref(&api_server));
+    let gaps = case.unmet(true, |pair, replica| {
+        let mut all = comparison::of_host_names(pair, &api_server.to_string());
+        all.extend(comparison::of_authorities(pair, replica));
+        all
+    });
+    insta::assert_snapshot!(gaps, @r"
     refused: the server cannot resolve login.corp, which the cluster's settings use and server1 has in /etc/hosts; run `echo '192.0.2.5 login.corp' >>/etc/hosts` on the server
     refused: the server does not trust the CA in /usr/local/share/ca-certificates/corp.crt of server1, and --oidc-issuer-url is verified with the system's CAs; copy that file to /usr/local/share/ca-certificates/ on the server, and run `update-ca-certificates`
     ");
@@ -461,12 +465,9 @@ fn a_servers_own_containerd_is_left_alone_and_compared() {
         described(&replica.gaps)
             .contains("the settings for corp.example, the sandbox image pause:2")
     );
-    let modules = unmet(
-        case.with(|pair, replica| comparison::of_modules(pair, &replica)),
-        true,
-    );
-    assert!(
-        modules.contains("refused: the server lacks the kernel module ip_vs_rr"),
-        "{modules}"
+    let modules = case.unmet(true, comparison::of_modules);
+    assert_contains(
+        &modules,
+        "refused: the server lacks the kernel module ip_vs_rr",
     );
 }

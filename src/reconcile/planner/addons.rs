@@ -37,12 +37,12 @@ mod tests {
 
     use super::super::{after_up, before_up, next, preview};
     use super::*;
+    use crate::fixture::strings;
     use crate::observe::state::ObservedState;
 
     fn rounds(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Vec<String> {
         let rounds = preview(wanted, recorded, observed).into_iter();
-        let names = rounds.map(|round| round.iter().map(ToString::to_string).collect());
-        names.map(|names: Vec<_>| names.join(", ")).collect()
+        rounds.map(|round| strings(round).join(", ")).collect()
     }
 
     fn with_storage(on: bool) -> Plan {

@@ -114,9 +114,10 @@ mod tests {
     use regent_model::plan::ExistingEtcd;
 
     use super::*;
-    use crate::observe::state::Api;
+    use crate::fixture::{api, assert_contains};
     use crate::planner::fixture::{
-        blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with,
+        blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with, refusals,
+        remove_file,
     };
     use crate::planner::{next, steps};
 
@@ -130,10 +131,7 @@ mod tests {
     }
 
     fn refused(plan: &Plan, observed: &ObservedState) -> String {
-        let Next { actions, refusals } = next(plan, None, observed);
-        assert_eq!(actions, []);
-        let message: Vec<_> = refusals.iter().map(ToString::to_string).collect();
-        message.join("\n")
+        refusals(plan, observed).join("\n")
     }
 
     /// The preview must not run `kubeadm init` on a server of an existing cluster.
@@ -212,9 +210,7 @@ mod tests {
             endpoints: Vec::new(),
             client: None,
         });
-        change(&mut observed, "m2", |guest| {
-            guest.kubeadm.files.remove("pki/ca.key");
-        });
+        remove_file(&mut observed, "m2", "pki/ca.key");
         assert!(refused(&plan, &observed).contains("nothing was removed"));
     }
 
@@ -230,23 +226,16 @@ mod tests {
         change(&mut observed, "m2", |guest| guest.kubeadm.data = false);
         assert!(refused(&plan, &observed).contains("/var/lib/etcd has no data"));
 
-        let (plan, mut observed) = adopted("m2");
-        change(&mut observed, "m2", |guest| {
-            guest.kubeadm.files.remove("pki/ca.key");
-        });
-        assert!(refused(&plan, &observed).contains("put the keys back"));
-
-        let (plan, mut observed) = adopted("m2");
-        change(&mut observed, "m2", |guest| {
-            guest.kubeadm.files.remove("manifests/kube-apiserver.yaml");
-        });
-        assert!(refused(&plan, &observed).contains("it lacks manifests/kube-apiserver.yaml in"));
-
-        let (plan, mut observed) = adopted("w1");
-        change(&mut observed, "w1", |guest| {
-            guest.kubeadm.files.remove("pki/ca.crt");
-        });
-        assert!(refused(&plan, &observed).contains("remove `w1` from `adopted`"));
+        let pod = "manifests/kube-apiserver.yaml";
+        for (node, file, words) in [
+            ("m2", "pki/ca.key", "put the keys back"),
+            ("m2", pod, "it lacks manifests/kube-apiserver.yaml in"),
+            ("w1", "pki/ca.crt", "remove `w1` from `adopted`"),
+        ] {
+            let (plan, mut observed) = adopted(node);
+            remove_file(&mut observed, node, file);
+            assert_contains(&refused(&plan, &observed), words);
+        }
     }
 
     /// The hint must not suggest a command that regent refuses for adopted nodes.
@@ -277,10 +266,7 @@ mod tests {
         let mut versions = Versions::known().built.keys().rev().copied();
         let (new, old) = (versions.next().unwrap(), versions.next().unwrap());
         plan.kubernetes = new;
-        match &mut observed.api {
-            Api::Answers(api) => api.told = Some(KubeadmSettings::of(&plan).unwrap()),
-            Api::Silent(why) => panic!("{why}"),
-        }
+        api(&mut observed).told = Some(KubeadmSettings::of(&plan).unwrap());
         plan.kubernetes = old;
         // A cluster that regent created follows cluster.yaml back to the older version.
         let mut own = plan.clone();
@@ -303,12 +289,8 @@ mod tests {
     #[test]
     fn kubeadm_init_never_runs_on_an_adopted_cluster() {
         let (plan, mut observed) = adopted("m1");
-        match &mut observed.api {
-            Api::Answers(api) => {
-                api.unfounded = vec!["DaemonSet kube-system/kube-proxy".to_owned()];
-            }
-            Api::Silent(why) => panic!("{why}"),
-        }
+        let api = api(&mut observed);
+        api.unfounded = vec!["DaemonSet kube-system/kube-proxy".to_owned()];
         assert!(refused(&plan, &observed).contains("no DaemonSet kube-system/kube-proxy"));
     }
 
@@ -351,9 +333,7 @@ mod tests {
         let (plan, mut observed) = adopted("w1");
         // Only a healthy cluster is upgraded.
         observed.checks = cluster(3, 1).1.checks;
-        let Api::Answers(api) = &mut observed.api else {
-            panic!("the API is silent");
-        };
+        let api = api(&mut observed);
         let worker = api.nodes.iter_mut().find(|node| node.name == "w1");
         worker.unwrap().kubelet = format!("v1.{}.0", plan.kubernetes.minor - 3);
         let upgrades = |observed: &ObservedState| {

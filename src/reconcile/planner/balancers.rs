@@ -36,8 +36,8 @@ mod tests {
     use regent_model::plan::Plan;
 
     use crate::observe::state::ObservedState;
-    use crate::planner::fixture::{assert_snapshot, change, plan_with};
-    use crate::planner::{after_up, preview};
+    use crate::planner::fixture::{assert_snapshot, at_rest, change, plan_with};
+    use crate::planner::preview;
 
     /// A plan with load balancers on the control-plane nodes, and one worker.
     fn balancing(control_plane: u8) -> Plan {
@@ -57,8 +57,7 @@ mod tests {
     #[test]
     fn the_address_holder_learns_its_peers_first() {
         let (one, three) = (balancing(1), balancing(3));
-        let mut observed = after_up(&one);
-        observed.run = Default::default();
+        let mut observed = at_rest(&one);
         // Its planned files have changed by then.
         change(&mut observed, "m1", |guest| guest.balancing = None);
         let rounds = preview(&three, Some(&one), &observed).concat();

@@ -9,6 +9,7 @@ use regent_model::plan::Plan;
 use regent_model::plan::derive::{self, ReferencedFiles};
 
 use super::{Action, Next, after_up, next, preview};
+use crate::fixture::{api, guest};
 use crate::observe::state::{Api, Inside, NodeObservation, ObservedState};
 
 pub(super) fn planned(control_plane: u8, workers: u8) -> Plan {
@@ -44,10 +45,23 @@ pub(super) fn name(node: &str) -> NodeName {
 /// A healthy cluster.
 pub(super) fn cluster(control_plane: u8, workers: u8) -> (Plan, ObservedState) {
     let plan = planned(control_plane, workers);
-    let mut observed = after_up(&plan);
-    observed.run = Default::default();
-    assert_eq!(next(&plan, None, &observed), Next::default());
+    let observed = healthy(&plan);
     (plan, observed)
+}
+
+/// The state in which a later run finds the cluster of a plan.
+pub(super) fn at_rest(plan: &Plan) -> ObservedState {
+    ObservedState {
+        run: Default::default(),
+        ..after_up(plan)
+    }
+}
+
+/// Like [`at_rest`], and asserts that the planner has nothing to do.
+pub(super) fn healthy(plan: &Plan) -> ObservedState {
+    let observed = at_rest(plan);
+    assert_eq!(next(plan, None, &observed), Next::default());
+    observed
 }
 
 /// Changes a node's state, and marks the cluster unhealthy.
@@ -57,10 +71,7 @@ pub(super) fn change(
     change: impl FnOnce(&mut NodeObservation),
 ) {
     observed.checks.clear();
-    match observed.nodes.get_mut(&name(node)) {
-        Some(Inside::Answers(guest)) => change(guest),
-        other => panic!("{other:?}"),
-    }
+    change(guest(observed, node));
 }
 
 /// As after `kubeadm reset`, or on a new disk.
@@ -79,6 +90,20 @@ pub(super) fn silence(observed: &mut ObservedState, node: &str) {
     observed.etcd.statuses.remove(&name(node));
 }
 
+/// Silences a node, which the run has then given up.
+pub(super) fn fail_to_start(observed: &mut ObservedState, node: &str) {
+    silence(observed, node);
+    observed.run.given_up.insert(name(node));
+}
+
+pub(super) fn remove_file(observed: &mut ObservedState, node: &str, file: &str) {
+    change(observed, node, |guest| _ = guest.kubeadm.files.remove(file));
+}
+
+pub(super) fn set_ca(observed: &mut ObservedState, node: &str, ca: &str) {
+    change(observed, node, |guest| guest.ca = Some(ca.to_owned()));
+}
+
 pub(super) fn forget_member(observed: &mut ObservedState, plan: &Plan, node: &str) {
     let peer = etcd::peer_url(plan.node(&name(node)).unwrap().address);
     let members = observed.etcd.members.as_mut().unwrap();
@@ -87,10 +112,7 @@ pub(super) fn forget_member(observed: &mut ObservedState, plan: &Plan, node: &st
 
 pub(super) fn delete_node(observed: &mut ObservedState, node: &str) {
     observed.checks.clear();
-    match &mut observed.api {
-        Api::Answers(seen) => seen.nodes.retain(|known| known.name != node),
-        Api::Silent(why) => panic!("{why}"),
-    }
+    api(observed).nodes.retain(|known| known.name != node);
 }
 
 pub(super) fn no_quorum(observed: &mut ObservedState) {

@@ -193,7 +193,7 @@ impl Decision {
 #[cfg(test)]
 mod tests {
     use crate::planner::decide;
-    use crate::planner::fixture::{change, cluster};
+    use crate::planner::fixture::{cluster, set_ca};
 
     #[test]
     fn a_finished_cluster_leaves_every_rule_idle() {
@@ -207,9 +207,7 @@ mod tests {
     fn a_refusal_is_attributed_to_its_rule() {
         let (mut plan, mut observed) = cluster(3, 1);
         plan.nodes.last_mut().unwrap().adopted = true;
-        change(&mut observed, "w1", |guest| {
-            guest.ca = Some("another".to_owned());
-        });
+        set_ca(&mut observed, "w1", "another");
         let lines = decide(&plan, None, &observed).explain();
         let [idle, refused, skipped] = &*lines else {
             panic!("{lines:?}")

@@ -7,11 +7,12 @@ use regent_model::config::{Driver, Endpoint, PodNetwork};
 use regent_model::plan::Plan;
 
 use super::fixture::{
-    actions, all_actions, assert_snapshot, blank, change, cluster, delete_node, forget_member,
-    name, no_quorum, plan_with, planned, silence,
+    actions, all_actions, assert_snapshot, at_rest, blank, change, cluster, delete_node,
+    forget_member, name, no_quorum, plan_with, planned, set_ca, silence,
 };
-use super::{Action, Next, after_up, next, preview, steps};
+use super::{Action, Next, next, preview, steps};
 use crate::fingerprint;
+use crate::fixture::{api, strings};
 use crate::observe::state::{Api, Kubeconfig, ObservedState};
 
 /// No node is Ready without a CNI plugin, which comes with the manifests.
@@ -64,8 +65,7 @@ fn one_more_worker_touches_only_what_must_know_it() {
 #[test]
 fn one_becomes_three_behind_a_load_balancer() {
     let alone = without_endpoint();
-    let mut observed = after_up(&alone);
-    observed.run = Default::default();
+    let mut observed = at_rest(&alone);
     assert_eq!(next(&alone, None, &observed), Next::default());
     observed.checks.clear();
     observed.kubeconfig = Kubeconfig::Unusable("its server is another".to_owned());
@@ -87,8 +87,7 @@ fn no_client_is_switched_after_a_failure() {
         ("m2", "m2 could not be switched"),
         ("lb1", "no load balancer serves"),
     ] {
-        let mut observed = after_up(&plain);
-        observed.run = Default::default();
+        let mut observed = at_rest(&plain);
         observed.run.given_up.insert(name(node));
         for action in preview(&wanted, Some(&plain), &observed).concat() {
             let follows = matches!(action, Action::Repoint(_) | Action::Endpoint);
@@ -158,11 +157,6 @@ fn expired_and_expiring_certificates_are_renewed() {
     for node in ["m1", "m2", "w1"] {
         change(&mut observed, node, |guest| {
             guest.certificates = vec![("CN=ended".to_owned(), ended)];
-        });
-    }
-
-    for node in ["m1", "m2", "w1"] {
-        change(&mut observed, node, |guest| {
             guest.past = ended.checked_sub(jiff::SignedDuration::from_secs(1)).ok();
         });
     }
@@ -323,10 +317,8 @@ fn another_clusters_api_decides_nothing() {
             guest.configured = files;
         });
     }
-    let decided = |observed: &ObservedState| -> Vec<String> {
-        let next = next(&wanted, Some(&before), observed);
-        next.actions.iter().map(ToString::to_string).collect()
-    };
+    let decided =
+        |observed: &ObservedState| strings(next(&wanted, Some(&before), observed).actions);
     assert_eq!(decided(&observed), ["drain w2"]);
     observed.trusted = Some("another".to_owned());
     observed.kubeconfig = Kubeconfig::Unusable("its server is another".to_owned());
@@ -335,11 +327,8 @@ fn another_clusters_api_decides_nothing() {
     let mut other = observed.clone();
     delete_node(&mut other, "m2");
     let foreseen = preview(&wanted, Some(&before), &other).concat();
-    let foreseen: Vec<_> = foreseen.iter().map(ToString::to_string).collect();
-    assert!(
-        !foreseen.contains(&"register m2".to_owned()),
-        "{foreseen:?}"
-    );
+    let register = Action::Register(name("m2"));
+    assert!(!foreseen.contains(&register), "{foreseen:?}");
     // No node can provide the kubeconfig.
     let control_plane = wanted.control_plane();
     observed.run.given_up = control_plane.map(|node| node.name.clone()).collect();
@@ -349,9 +338,7 @@ fn another_clusters_api_decides_nothing() {
 #[test]
 fn a_worker_of_a_former_cluster_joins_again() {
     let (plan, mut observed) = cluster(1, 1);
-    change(&mut observed, "w1", |guest| {
-        guest.ca = Some("old".to_owned());
-    });
+    set_ca(&mut observed, "w1", "old");
     let sequence = all_actions(&plan, &observed);
     assert_eq!(sequence[0], "reset w1");
     assert!(sequence.contains(&"join worker w1".to_owned()));
@@ -370,9 +357,8 @@ fn a_worker_that_reports_to_the_cluster_is_left_alone() {
         renewed: Some(renewed),
         seconds: 40,
     };
-    let report = |observed: &mut ObservedState, renewed| match &mut observed.api {
-        Api::Answers(seen) => drop(seen.leases.insert("w1".to_owned(), lease(renewed))),
-        Api::Silent(why) => panic!("{why}"),
+    let report = |observed: &mut ObservedState, renewed| {
+        api(observed).leases.insert("w1".to_owned(), lease(renewed));
     };
     report(&mut observed, now);
     assert_eq!(actions(&plan, &observed), ["settle"]);

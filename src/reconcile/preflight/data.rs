@@ -222,6 +222,7 @@ fn obstacle(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Ob
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::assert_contains;
 
     /// The CLI adds the lab's flags only to a quoted command that starts with `regent`.
     #[test]
@@ -238,14 +239,11 @@ mod tests {
         };
         let (name, claim) = ("data".to_owned(), None);
         let of_volume = fix(DataKind::Volume { name, claim });
-        assert!(
-            of_volume.contains("`regent kubectl annotate pv data regent/given-up=yes`"),
-            "{of_volume}"
+        assert_contains(
+            &of_volume,
+            "`regent kubectl annotate pv data regent/given-up=yes`",
         );
         let of_path = fix(DataKind::HostPath(Vec::new()));
-        assert!(
-            of_path.contains("`--discard-data 'w1:/srv/my db'`"),
-            "{of_path}"
-        );
+        assert_contains(&of_path, "`--discard-data 'w1:/srv/my db'`");
     }
 }

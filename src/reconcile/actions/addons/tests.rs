@@ -5,31 +5,7 @@ use super::*;
 use crate::operations::upgrade::tests::of;
 
 /// The Corefile of kubeadm 1.37.
-const COREFILE: &str = "\
-.:53 {
-    errors
-    health {
-       lameduck 5s
-    }
-    ready
-    kubernetes cluster.local in-addr.arpa ip6.arpa {
-       pods insecure
-       fallthrough in-addr.arpa ip6.arpa
-       ttl 30
-    }
-    prometheus :9153
-    forward . /etc/resolv.conf {
-       max_concurrent 1000
-    }
-    cache 30 {
-       disable success cluster.local
-       disable denial cluster.local
-    }
-    loop
-    reload
-    loadbalance
-}
-";
+const COREFILE: &str = include_str!("Corefile");
 
 fn node(name: &str, range: Option<&str>) -> NodeStatus {
     NodeStatus {

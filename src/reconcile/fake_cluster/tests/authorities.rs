@@ -76,44 +76,21 @@ type Taken = BTreeSet<(Vec<u8>, Vec<u8>)>;
 
 /// Asserts that every node accepts the certificates that the others present.
 fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: &mut Taken) {
+    let pki = |name: &str| format!("etc/kubernetes/pki/{name}.crt");
+    let kubelet = "var/lib/kubelet/pki/kubelet-client-current.pem";
     let shown = [
-        ("m1", "etc/kubernetes/pki/apiserver.crt", &NODES[..], "ca"),
-        (
-            "m2",
-            "etc/kubernetes/pki/apiserver-kubelet-client.crt",
-            &NODES,
-            "ca",
-        ),
-        (
-            "w1",
-            "var/lib/kubelet/pki/kubelet-client-current.pem",
-            &NODES,
-            "ca",
-        ),
-        (
-            of_etcd[0],
-            "etc/kubernetes/pki/etcd/server.crt",
-            of_etcd,
-            "etcd/ca",
-        ),
-        (
-            of_etcd[1],
-            "etc/kubernetes/pki/etcd/peer.crt",
-            of_etcd,
-            "etcd/ca",
-        ),
-        (
-            "m2",
-            "etc/kubernetes/pki/apiserver-etcd-client.crt",
-            of_etcd,
-            "etcd/ca",
-        ),
+        ("m1", pki("apiserver"), &NODES[..], "ca"),
+        ("m2", pki("apiserver-kubelet-client"), &NODES, "ca"),
+        ("w1", kubelet.to_owned(), &NODES, "ca"),
+        (of_etcd[0], pki("etcd/server"), of_etcd, "etcd/ca"),
+        (of_etcd[1], pki("etcd/peer"), of_etcd, "etcd/ca"),
+        ("m2", pki("apiserver-etcd-client"), of_etcd, "etcd/ca"),
     ];
     for (from, path, nodes, ca) in shown {
         // Read once: a killed command may still be running on the node.
-        let shown = fs::read(bench.disk(from).join(path)).unwrap();
+        let shown = fs::read(bench.disk(from).join(&path)).unwrap();
         for to in nodes {
-            let trusted = bench.disk(to).join(format!("etc/kubernetes/pki/{ca}.crt"));
+            let trusted = bench.disk(to).join(pki(ca));
             let pair = (fs::read(trusted).unwrap(), shown.clone());
             if !taken.contains(&pair) {
                 let told = verify(&pair.0, &pair.1);
@@ -128,7 +105,7 @@ fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: 
 }
 
 /// Verifies a certificate and its chain against a CA.
-fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
+pub(super) fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
     let scratch = tempfile::tempdir().unwrap();
     let [authority, certificate] = ["ca", "shown"].map(|name| scratch.path().join(name));
     fs::write(&authority, trusted).unwrap();

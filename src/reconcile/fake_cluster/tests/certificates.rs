@@ -8,19 +8,17 @@ use base64::engine::general_purpose::STANDARD;
 use camino::Utf8PathBuf;
 use regent_model::config::UpgradeStrategy;
 
+use super::authorities::verify;
 use super::on_threads;
 use crate::fake_cluster::bench::Bench;
 use crate::{Action, rotate_authorities};
 
 const ADMIN: &str = "etc/kubernetes/admin.conf";
+const SERVED: &str = "etc/kubernetes/pki/apiserver.crt";
 const ROOT: &str = "root/.kube/config";
 
 fn pki(bench: &Bench, node: &str) -> Utf8PathBuf {
     bench.disk(node).join("etc/kubernetes/pki")
-}
-
-fn shared(bench: &Bench, name: &str) -> Utf8PathBuf {
-    bench.truth.root.join("cluster").join(name)
 }
 
 /// A cluster at Kubernetes 1.36 that is upgraded in place.
@@ -47,32 +45,21 @@ async fn rotate(bench: &Bench) -> Vec<u8> {
     }
     let mut copy = Command::new("cp");
     copy.arg("-rT").arg(pki(bench, "m1"));
-    assert!(copy.arg(shared(bench, "pki")).status().unwrap().success());
-    fs::copy(bench.disk("m1").join(ADMIN), shared(bench, "admin.conf")).unwrap();
-    let _ = fs::remove_file(shared(bench, "pki/ca.cross"));
+    assert!(copy.arg(bench.shared("pki")).status().unwrap().success());
+    fs::copy(bench.disk("m1").join(ADMIN), bench.shared("admin.conf")).unwrap();
+    let _ = fs::remove_file(bench.shared("pki/ca.cross"));
     for name in ["pki/apiserver.crt", "pki/apiserver-kubelet-client.crt"] {
-        let chain = fs::read_to_string(shared(bench, name)).unwrap();
+        let chain = fs::read_to_string(bench.shared(name)).unwrap();
         let leaf = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
-        fs::write(shared(bench, name), leaf.unwrap()).unwrap();
+        fs::write(bench.shared(name), leaf.unwrap()).unwrap();
     }
     old
 }
 
 /// Asserts that a client which trusts only `ca` accepts the node's API server.
 fn assert_trusted(bench: &Bench, node: &str, ca: &[u8], after: &str) {
-    let (trusted, served) = (
-        shared(bench, "old.crt"),
-        pki(bench, node).join("apiserver.crt"),
-    );
-    fs::write(&trusted, ca).unwrap();
-    let mut verify = Command::new("openssl");
-    verify.args(["verify", "-CAfile"]).arg(trusted);
-    let verified = verify.arg("-untrusted").args([&served, &served]).output();
-    let verified = verified.unwrap();
-    assert!(
-        verified.status.success(),
-        "{node} after {after}: {verified:?}"
-    );
+    let verified = verify(ca, bench.read(node, SERVED).as_bytes());
+    assert_eq!(verified, Ok(()), "{node} after {after}");
 }
 
 #[test]
@@ -113,7 +100,7 @@ fn cross_certificates_survive_another_rotation_and_an_upgrade() {
 
 /// Makes `kubeadm certs renew` record its configuration and replace the credentials in `admin.conf`. Returns the kubeconfigs before and after.
 fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
-    let before = fs::read_to_string(bench.disk("m1").join(ADMIN)).unwrap();
+    let before = bench.read("m1", ADMIN);
     let renewed = |line: &str| match line.split_once("-data: ") {
         Some((key, value)) if key.contains("client-") => {
             let pem = [STANDARD.decode(value).unwrap(), b"\n".to_vec()].concat();
@@ -122,7 +109,7 @@ fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
         _ => format!("{line}\n"),
     };
     let after: String = before.lines().map(renewed).collect();
-    fs::write(shared(bench, "renewed.conf"), &after).unwrap();
+    fs::write(bench.shared("renewed.conf"), &after).unwrap();
     let kubeadm = bench.truth.root.join("programs/kubeadm");
     let renews = "\"certs renew\"*)\n\
                   cp \"$config\" /cluster/renewed-with\n\
@@ -133,37 +120,30 @@ fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
     (before, after)
 }
 
-fn give_root(bench: &Bench, node: &str, kubeconfig: &str) {
-    fs::create_dir_all(bench.disk(node).join("root/.kube")).unwrap();
-    fs::write(bench.disk(node).join(ROOT), kubeconfig).unwrap();
-}
-
 #[test]
 fn case_upgrade_no_renew() {
     on_threads(async || {
         let bench = in_place(3).await;
-        let read =
-            |node: &str, path: &str| fs::read_to_string(bench.disk(node).join(path)).unwrap();
         let configuration =
             bench.truth.read_shared("config") + "certificateValidityPeriod: 2160h0m0s\n";
-        fs::write(shared(&bench, "config"), configuration).unwrap();
+        fs::write(bench.shared("config"), configuration).unwrap();
         let renewed = bench.truth.read_shared("pki/apiserver.crt") + "\n";
-        fs::write(shared(&bench, "pki/apiserver.crt"), &renewed).unwrap();
+        fs::write(bench.shared("pki/apiserver.crt"), &renewed).unwrap();
         let (before, after) = renewal_changes_credentials(&bench);
         let other = "- name: other\n  user:\n    client-certificate-data: b3RoZXI=\n    client-key-data: a2V5\n";
-        give_root(&bench, "m1", &before);
-        give_root(&bench, "m2", &format!("{before}{other}"));
-        give_root(&bench, "m3", other);
+        bench.write("m1", ROOT, &before);
+        bench.write("m2", ROOT, &format!("{before}{other}"));
+        bench.write("m3", ROOT, other);
 
         upgrade(&bench).await;
         for node in ["m1", "m2", "m3"] {
-            assert_eq!(read(node, "etc/kubernetes/pki/apiserver.crt"), renewed);
+            assert_eq!(bench.read(node, SERVED), renewed);
         }
         let given = bench.truth.read_shared("renewed-with");
         assert!(given.contains("\ncertificateValidityPeriod: 2160h0m0s\n"));
-        assert_eq!(read("m1", ROOT), after);
-        assert_eq!(read("m2", ROOT), format!("{after}{other}"));
-        assert_eq!(read("m3", ROOT), other);
+        assert_eq!(bench.read("m1", ROOT), after);
+        assert_eq!(bench.read("m2", ROOT), format!("{after}{other}"));
+        assert_eq!(bench.read("m3", ROOT), other);
         let key = after.lines().last().unwrap().trim();
         let own = fs::read_to_string(bench.site().kubeconfig()).unwrap();
         assert!(own.contains(key), "regent's kubeconfig was not refreshed");
@@ -175,11 +155,10 @@ fn roots_kubeconfig_follows_a_renewal() {
     on_threads(async || {
         let bench = Bench::new(1, 0).founded().await;
         let (before, after) = renewal_changes_credentials(&bench);
-        give_root(&bench, "m1", &before);
+        bench.write("m1", ROOT, &before);
         let renew = Action::Renew("m1".parse().unwrap());
         bench.act(renew).await.unwrap();
-        let root = fs::read_to_string(bench.disk("m1").join(ROOT));
-        assert_eq!(root.unwrap(), after);
+        assert_eq!(bench.read("m1", ROOT), after);
         assert!(!bench.disk("m1").join("var/lib/regent/renewing").exists());
     });
 }

@@ -48,7 +48,7 @@ const DAMAGES: [&[Damage]; 14] = [
         (
             "an unplanned member",
             |bench| {
-                let members = bench.truth.root.join("cluster/members");
+                let members = bench.shared("members");
                 fs::write(members.join("m9"), "99 true https://127.0.0.9:2380").unwrap();
             },
             "forget member",
@@ -56,12 +56,12 @@ const DAMAGES: [&[Damage]; 14] = [
         ("an unplanned node", |bench| bench.add("w9"), "remove"),
         (
             "a Node without its label",
-            |bench| fs::write(bench.truth.root.join("cluster/nodes/m2"), "").unwrap(),
+            |bench| fs::write(bench.shared("nodes/m2"), "").unwrap(),
             "mark",
         ),
         (
             "the Service of cluster DNS deleted",
-            |bench| fs::remove_file(bench.truth.root.join("cluster/kube-dns")).unwrap(),
+            |bench| fs::remove_file(bench.shared("kube-dns")).unwrap(),
             "init",
         ),
     ],
@@ -73,11 +73,7 @@ const DAMAGES: [&[Damage]; 14] = [
         ),
         (
             "a kubeconfig cut short",
-            |bench| {
-                let file = bench.disk("m3").join("etc/kubernetes/scheduler.conf");
-                let text = fs::read(&file).unwrap();
-                fs::write(&file, &text[..text.len() - 9]).unwrap();
-            },
+            |bench| cut_short(&bench.disk("m3").join("etc/kubernetes/scheduler.conf")),
             "restore",
         ),
     ],
@@ -87,9 +83,7 @@ const DAMAGES: [&[Damage]; 14] = [
             let all = ["etc/kubernetes", "var/lib/etcd", "run/units/kubelet"];
             remove(bench, "m1", &all);
             // Its etcd started once more before its static pod was removed.
-            let left = bench.disk("m1").join("var/lib/etcd/member/snap");
-            fs::create_dir_all(&left).unwrap();
-            fs::write(left.join("db"), "").unwrap();
+            bench.write("m1", "var/lib/etcd/member/snap/db", "");
         },
         "forget member",
     )],
@@ -140,11 +134,7 @@ const DAMAGES: [&[Damage]; 14] = [
     &[
         (
             "an expired certificate",
-            |bench| {
-                let ended = bench.truth.root.join("cluster/ended.crt");
-                let pki = bench.disk("m1").join("etc/kubernetes/pki");
-                fs::copy(ended, pki.join("apiserver.crt")).unwrap();
-            },
+            |bench| serve_with(bench, "m1", "ended.crt"),
             "renew certificates",
         ),
         (
@@ -159,18 +149,14 @@ const DAMAGES: [&[Damage]; 14] = [
         ),
         (
             "a planned file changed",
-            |bench| fs::write(bench.disk("m2").join("etc/hosts"), "by hand").unwrap(),
+            |bench| bench.write("m2", "etc/hosts", "by hand"),
             "configure",
         ),
     ],
     &[
         (
             "a certificate that expires within a month",
-            |bench| {
-                let ending = bench.truth.root.join("cluster/ending.crt");
-                let pki = bench.disk("m2").join("etc/kubernetes/pki");
-                fs::copy(ending, pki.join("apiserver.crt")).unwrap();
-            },
+            |bench| serve_with(bench, "m2", "ending.crt"),
             "renew certificates",
         ),
         (
@@ -186,11 +172,7 @@ const DAMAGES: [&[Damage]; 14] = [
     ],
     &[(
         "the administrator's kubeconfig cut short in its last line",
-        |bench| {
-            let path = bench.site().kubeconfig();
-            let text = fs::read(&path).unwrap();
-            fs::write(&path, &text[..text.len() - 9]).unwrap();
-        },
+        |bench| cut_short(&bench.site().kubeconfig()),
         "kubeconfig",
     )],
     &[(
@@ -210,25 +192,18 @@ const DAMAGES: [&[Damage]; 14] = [
     &[
         (
             "an API server's certificate without the endpoint's names",
-            |bench| {
-                let plain = bench.truth.root.join("cluster/plain.crt");
-                let pki = bench.disk("m2").join("etc/kubernetes/pki");
-                fs::copy(plain, pki.join("apiserver.crt")).unwrap();
-            },
+            |bench| serve_with(bench, "m2", "plain.crt"),
             "serving certificate",
         ),
         (
             "a kubeadm that works on a node",
-            |bench| {
-                let unit = bench.disk("w1").join("run/units/regent-kubeadm");
-                fs::write(unit, "until it is waited for").unwrap();
-            },
+            |bench| bench.write("w1", "run/units/regent-kubeadm", "until it is waited for"),
             "await kubeadm",
         ),
     ],
     &[(
         "kubeadm's configuration without an endpoint",
-        |bench| fs::write(bench.truth.root.join("cluster/config"), "").unwrap(),
+        |bench| fs::write(bench.shared("config"), "").unwrap(),
         "endpoint",
     )],
 ];
@@ -280,12 +255,24 @@ fn kubeadms_objects_are_repaired() {
         bench.truth.patch(coredns, none);
         // Its kubelet has registered it again.
         bench.truth.delete_node("w1");
-        fs::write(bench.truth.root.join("cluster/nodes/w1"), "").unwrap();
+        fs::write(bench.shared("nodes/w1"), "").unwrap();
         bench.up().await.unwrap();
         assert_eq!(bench.truth.object(coredns)["spec"]["replicas"], 2);
         let range = &bench.truth.object("/api/v1/nodes/w1")["spec"]["podCIDR"];
         assert!(range.is_string(), "{range}");
     });
+}
+
+/// Gives a node's API server one of the shared certificates.
+fn serve_with(bench: &Bench, node: &str, certificate: &str) {
+    let served = bench.disk(node).join("etc/kubernetes/pki/apiserver.crt");
+    fs::copy(bench.shared(certificate), served).unwrap();
+}
+
+/// Truncates a file within its last line.
+fn cut_short(file: &camino::Utf8Path) {
+    let text = fs::read(file).unwrap();
+    fs::write(file, &text[..text.len() - 9]).unwrap();
 }
 
 /// Removes these paths on a node.
@@ -319,24 +306,14 @@ fn power_and_disks_are_lost() {
         assert!(missing[0].contains("not running: m1, w1"), "{missing:?}");
         drop(site);
         wipe(&bench.disk("w1"));
-        let before: Vec<_> = bench
-            .truth
-            .members()
-            .iter()
-            .map(|member| member.id.clone())
-            .collect();
+        let before = bench.member_ids();
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
         assert_healthy(&bench, "a power cut and a lost disk").await;
         for node in ["lb1", "lb2", "m1", "m2", "m3", "w1"] {
             bench.cut(node).await;
         }
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
-        let after: Vec<_> = bench
-            .truth
-            .members()
-            .iter()
-            .map(|member| member.id.clone())
-            .collect();
+        let after = bench.member_ids();
         assert_eq!(before, after);
     });
 }
@@ -346,7 +323,7 @@ fn power_and_disks_are_lost() {
 fn a_node_with_unknown_volumes_keeps_its_pods() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
-        fs::write(bench.truth.root.join("cluster/forbidden"), "").unwrap();
+        fs::write(bench.shared("forbidden"), "").unwrap();
         let told = bench.act(Action::Drain("w1".parse().unwrap())).await;
         assert!(
             matches!(told, Err(ReconcileError::Kubernetes(_))),
@@ -400,15 +377,13 @@ fn a_node_with_other_files_than_planned_is_named() {
 fn a_reset_keeps_etcd_data_on_a_node_without_a_member() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
-        let disk = bench.disk("w1");
-        let log = disk.join("var/lib/etcd/member/wal/0.wal");
-        fs::create_dir_all(log.parent().unwrap()).unwrap();
-        fs::write(&log, "another etcd's").unwrap();
-        fs::remove_file(disk.join("etc/kubernetes/kubelet.conf")).unwrap();
+        let log = "var/lib/etcd/member/wal/0.wal";
+        bench.write("w1", log, "another etcd's");
+        remove(&bench, "w1", &["etc/kubernetes/kubelet.conf"]);
         bench.steps();
         bench.up().await.unwrap();
         assert!(bench.steps().contains("reset"));
         assert_healthy(&bench, "a reset").await;
-        assert_eq!(fs::read_to_string(log).unwrap(), "another etcd's");
+        assert_eq!(bench.read("w1", log), "another etcd's");
     });
 }

@@ -1,23 +1,19 @@
 //! etcd's members are patched before a member of the next minor version starts.
 
 use std::fs;
-use std::time::Duration;
 
-use camino::Utf8PathBuf;
 use regent_model::config::UpgradeStrategy;
 use regent_model::plan::Plan;
 use regent_store::image::PatchImage;
 
-use super::on_threads;
+use super::{kill_when, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::{assert_contains, assert_fails};
 
+const MANIFEST: &str = "etc/kubernetes/manifests/etcd.yaml";
 const PATCHED: &str = "regent.internal/etcd:3.6.18";
 const DEPLOYED: &str = "registry.k8s.io/etcd:3.6.8-0";
-
-fn manifest(bench: &Bench, node: &str) -> Utf8PathBuf {
-    bench.disk(node).join("etc/kubernetes/manifests/etcd.yaml")
-}
 
 fn pod(image: &str) -> String {
     format!(
@@ -27,14 +23,13 @@ fn pod(image: &str) -> String {
 
 fn run(bench: &Bench, nodes: [&str; 3], image: &str) {
     for node in nodes {
-        fs::write(manifest(bench, node), pod(image)).unwrap();
+        bench.write(node, MANIFEST, &pod(image));
     }
 }
 
 fn assert_runs(bench: &Bench, nodes: &[&str], image: &str) {
     for node in nodes {
-        let text = fs::read_to_string(manifest(bench, node)).unwrap();
-        assert_eq!(text, pod(image), "{node}");
+        assert_eq!(bench.read(node, MANIFEST), pod(image), "{node}");
     }
 }
 
@@ -59,15 +54,8 @@ async fn cluster(strategy: UpgradeStrategy, external: bool) -> (Bench, Plan) {
 
 /// Runs `up` until the record has the new version: no node has it before.
 async fn until_the_upgrade_begins(bench: &Bench, newer: &Plan) {
-    let begun = async {
-        while bench.record().is_upgraded_by(newer) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::select! {
-        result = bench.up_to(newer) => panic!("`up` ended first: {result:?}"),
-        () = begun => {}
-    }
+    let begun = poll_every(5, || !bench.record().is_upgraded_by(newer));
+    kill_when(begun, bench.up_to(newer)).await;
 }
 
 #[test]
@@ -87,8 +75,7 @@ fn case_etcd_path() {
             assert_runs(&bench, &nodes, PATCHED);
             assert_eq!(bench.truth.members(), members);
             for node in nodes {
-                let imported = bench.disk(node).join("var/lib/regent/imported");
-                assert!(fs::read_to_string(imported).unwrap().contains(PATCHED));
+                assert_contains(&bench.read(node, "var/lib/regent/imported"), PATCHED);
             }
             assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Changed);
         }
@@ -103,13 +90,11 @@ fn an_unsupported_etcd_path_is_refused_before_any_change() {
         run(&bench, nodes, old);
         let refusals = bench.refusals(&newer).await;
         assert_eq!(refusals.len(), 3, "{refusals:?}");
-        let error = bench.up_to(&newer).await.unwrap_err().to_string();
-        assert!(error.contains("requires 3.6.11 or later"), "{error}");
+        assert_fails(bench.up_to(&newer).await, &["requires 3.6.11 or later"]);
         assert_runs(&bench, &nodes, old);
 
         run(&bench, nodes, DEPLOYED);
-        let error = bench.up_to(&newer).await.unwrap_err().to_string();
-        assert!(error.contains("the store does not have"), "{error}");
+        assert_fails(bench.up_to(&newer).await, &["the store does not have"]);
         assert_runs(&bench, &nodes, DEPLOYED);
         assert!(bench.record().is_upgraded_by(&newer));
     });
@@ -138,8 +123,7 @@ fn a_kubelet_that_would_not_start_is_refused_before_etcd_is_patched() {
         drop(lab);
 
         let newer = with_a_host_node("1.37");
-        let error = bench.up_to(&newer).await.unwrap_err().to_string();
-        assert!(error.contains("the node's kubelet settings"), "{error}");
+        assert_fails(bench.up_to(&newer).await, &["the node's kubelet settings"]);
         assert_runs(&bench, &nodes, DEPLOYED);
         assert!(bench.record().is_upgraded_by(&newer));
         assert!(!bench.disk("w1").join("var/lib/regent/lent").exists());

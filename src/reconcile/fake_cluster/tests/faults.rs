@@ -37,11 +37,9 @@ fn a_fault_is_on_record_until_it_is_over() {
         let alone = fault::strength(&site, &"m1".parse().unwrap(), partition).unwrap();
         let why = "etcd has no other member";
         assert_eq!(alone, provider::Strength::Missing(why));
-        let stop = Impairment::ComponentStop(Component::Kubelet);
+        let stop = fault::Fault::Within(Impairment::ComponentStop(Component::Kubelet));
         let kubelet = bench.disk("w1").join("run/units/kubelet");
-        fault::inject(&site, &w1, fault::Fault::Within(stop))
-            .await
-            .unwrap();
+        fault::inject(&site, &w1, stop).await.unwrap();
         assert!(!kubelet.exists());
         let revert = &site.lab.record().faults[0].revert;
         assert_eq!(revert, "regent node heal w1");
@@ -50,9 +48,7 @@ fn a_fault_is_on_record_until_it_is_over() {
         assert_eq!(site.lab.record().faults, []);
         memory_is_taken_in_turn(&bench, &site).await;
         // The boot that reverts the next fault ends this one too, so it must leave the record.
-        fault::inject(&site, &w1, fault::Fault::Within(stop))
-            .await
-            .unwrap();
+        fault::inject(&site, &w1, stop).await.unwrap();
         fault::inject(&site, &w1, fault::Fault::Outside(provider::Fault::PowerCut))
             .await
             .unwrap();

@@ -7,9 +7,10 @@ use regent_model::config::{BalancerNodes, Endpoint};
 use regent_model::plan::Plan;
 use serde_json::json;
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, kill_when, on_threads, poll_every};
 use crate::actions::drain::evicted;
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::assert_fails;
 use crate::lookup::connect_api;
 use crate::{Action, Outcome};
 
@@ -22,10 +23,7 @@ fn nodes_come_and_go() {
         let cluster = bench.truth.cluster();
         bench.steps();
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
-        let steps = bench.steps();
-        for step in ["images", "join control plane", "join worker"] {
-            assert!(steps.contains(step), "{steps:?}");
-        }
+        bench.assert_steps(&["images", "join control plane", "join worker"]);
         assert_healthy(&bench, "nodes were added").await;
         assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
         assert_eq!(bench.truth.members().len(), 3);
@@ -43,12 +41,8 @@ fn nodes_come_and_go() {
                 "a leaving node that still has pods must stay routable: {routes}"
             );
         }
-        let steps = bench.steps();
-        for step in ["drain", "forget member", "remove", "delete node"] {
-            assert!(steps.contains(step), "{steps:?}");
-        }
-        let told = fewer().await;
-        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        bench.assert_steps(&["drain", "forget member", "remove", "delete node"]);
+        assert_eq!(fewer().await.unwrap(), Outcome::Unchanged);
         assert_eq!(bench.truth.members().len(), 2);
         assert_eq!(bench.truth.nodes().len(), 3);
         assert_eq!(
@@ -83,8 +77,7 @@ fn a_second_load_balancer_comes_and_goes() {
             commands += 3;
             assert!(commands < 200, "it does not come to an end");
         }
-        let told = one().await;
-        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        assert_eq!(one().await.unwrap(), Outcome::Unchanged);
         assert!(bench.truth.has_endpoint("lb1"));
     });
 }
@@ -109,8 +102,7 @@ fn control_plane_nodes_that_balance_come_and_go() {
         assert!(!bench.truth.has_endpoint("m1"));
         let two = fewer(2);
         killed_until_it_is(&bench, &two).await;
-        let told = bench.up_to(&two).await;
-        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        assert_eq!(bench.up_to(&two).await.unwrap(), Outcome::Unchanged);
         assert!(
             ["m1", "m2"]
                 .iter()
@@ -150,21 +142,17 @@ fn one_becomes_three() {
             assert!(commands < 300, "it does not come to an end");
         }
         assert_eq!(back, 2);
-        let steps = bench.steps();
-        for step in ["save", "repoint", "endpoint"] {
-            assert!(steps.contains(step), "{steps:?}");
-        }
+        bench.assert_steps(&["save", "repoint", "endpoint"]);
         // kubeadm writes the certificate even if regent is killed.
         let served = bench.disk("m1").join("etc/kubernetes/pki/apiserver.crt");
-        let with_names = bench.truth.root.join("cluster/pki/apiserver.crt");
+        let with_names = bench.shared("pki/apiserver.crt");
         assert_eq!(fs::read(served).unwrap(), fs::read(with_names).unwrap());
         assert_healthy(&bench, "it moved").await;
         assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
         assert_eq!(bench.truth.members()[0].id, only[0].id);
         let saved = bench.site().lab.paths().saved();
         assert!(saved.join("m1.tar").exists() && saved.join("m1.db").exists());
-        let told = bench.up_alone().await.unwrap_err().to_string();
-        assert!(told.contains("loadBalancer → none"), "{told}");
+        assert_fails(bench.up_alone().await, &["loadBalancer → none"]);
     });
 }
 
@@ -177,20 +165,17 @@ fn three_nodes_behind_one_address_get_load_balancers() {
         let plain = bench.planned(|spec| spec.control_plane.endpoint = Endpoint::None);
         bench.found(&plain).await;
         assert_eq!(bench.up_to(&plain).await.unwrap(), Outcome::Unchanged);
-        let (cluster, members) = (bench.truth.cluster(), ids(&bench));
+        let (cluster, members) = (bench.truth.cluster(), bench.member_ids());
         bench.steps();
         let balanced = bench.truth.plan.clone();
         killed_until_it_is(&bench, &balanced).await;
-        let steps = bench.steps();
-        for step in ["save", "repoint", "endpoint"] {
-            assert!(steps.contains(step), "{steps:?}");
-        }
+        let steps = bench.assert_steps(&["save", "repoint", "endpoint"]);
         assert!(!steps.contains("join control plane"), "{steps:?}");
         assert_healthy(&bench, "it moved").await;
-        assert_eq!((bench.truth.cluster(), ids(&bench)), (cluster, members));
+        assert_eq!(bench.truth.cluster(), cluster);
+        assert_eq!(bench.member_ids(), members);
         for node in balanced.control_plane() {
-            let kubelet = bench.disk(node.name.as_str());
-            let kubelet = fs::read_to_string(kubelet.join("etc/kubernetes/kubelet.conf")).unwrap();
+            let kubelet = bench.read(node.name.as_str(), "etc/kubernetes/kubelet.conf");
             let own = format!("server: https://{}:6443", node.address);
             assert!(kubelet.contains(&own), "{}: {kubelet}", node.name);
         }
@@ -220,8 +205,7 @@ fn a_replacement_removes_no_other_node() {
         let bench = Bench::new(1, 2);
         bench.up_without(&["w2"]).await.unwrap();
         bench.up_to(&mistaken(&bench)).await.unwrap_err();
-        let told = bench.replace("w1").await.unwrap_err().to_string();
-        assert!(told.contains("w2 would be deleted too"), "{told}");
+        assert_fails(bench.replace("w1").await, &["w2 would be deleted too"]);
         bench.up().await.unwrap();
         bench.replace("w1").await.unwrap();
         assert_eq!(bench.truth.nodes().len(), 3);
@@ -236,40 +220,27 @@ fn mistaken(bench: &Bench) -> Plan {
     }
 }
 
-/// The identifiers of etcd's members.
-fn ids(bench: &Bench) -> Vec<String> {
-    let members = bench.truth.members().into_iter();
-    members.map(|member| member.id).collect()
-}
-
 /// Only the resized nodes are recreated.
 #[test]
 fn nodes_are_resized() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
-        let ids = || -> Vec<_> {
-            let members = bench.truth.members().into_iter();
-            members.map(|member| member.id).collect()
-        };
-        let before = ids();
+        let before = bench.member_ids();
         bench.steps();
         let larger = bench.larger(&["m2", "lb2"]);
         assert_eq!(bench.up_to(&larger).await.unwrap(), Outcome::Changed);
-        let after = ids();
+        let after = bench.member_ids();
         assert!(
             after[0] == before[0] && after[1] != before[1],
             "{before:?} {after:?}"
         );
-        let steps = bench.steps();
-        for step in [
+        bench.assert_steps(&[
             "drain",
             "forget member",
             "remove",
             "join control plane",
             "load balancer",
-        ] {
-            assert!(steps.contains(step), "{steps:?}");
-        }
+        ]);
         assert_eq!(bench.up_to(&larger).await.unwrap(), Outcome::Unchanged);
     });
 }
@@ -281,15 +252,8 @@ fn a_resize_is_rolled_back() {
         let bench = Bench::new(1, 2).founded().await;
         let before = bench.record().plan;
         let larger = bench.larger(&["w1", "w2"]);
-        let one_is_new = async {
-            while bench.record().plan == before {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::select! {
-            told = bench.up_to(&larger) => panic!("it was not killed between the two: {told:?}"),
-            () = one_is_new => {}
-        }
+        let one_is_new = poll_every(10, || bench.record().plan != before);
+        kill_when(one_is_new, bench.up_to(&larger)).await;
         let record = bench.record();
         assert_ne!(record.plan.as_ref(), Some(&larger), "both are new");
         assert_eq!(record.before(), before.as_ref());
@@ -323,15 +287,11 @@ fn a_blocked_drain_is_rolled_back() {
         let bench = Bench::new(1, 2).founded().await;
         bench.truth.forbid_eviction(true);
         let drained = async {
-            while bench.truth.object("/api/v1/nodes/w2")["spec"]["unschedulable"] != true {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            let w2 = || bench.truth.object("/api/v1/nodes/w2");
+            poll_every(20, || w2()["spec"]["unschedulable"] == true).await;
             tokio::time::sleep(Duration::from_millis(300)).await;
         };
-        tokio::select! {
-            told = bench.up_without(&["w2"]) => panic!("it does not wait for the budget: {told:?}"),
-            () = drained => {}
-        }
+        kill_when(drained, bench.up_without(&["w2"])).await;
         assert_eq!(bench.truth.pods("w2"), 1);
         // After the timeout, the error names the remaining pods.
         let site = bench.site();

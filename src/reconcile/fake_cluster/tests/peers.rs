@@ -1,11 +1,10 @@
 //! A recreated or added node works like its peers.
 
 use std::fs;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, kill_when, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::kubelets::{EXCLUDE_LB, TLS_BOOTSTRAP, mark, serves};
@@ -49,15 +48,8 @@ fn case_node_annotations() {
         assert!(bench.truth.shared("tainted-w1") && !bench.truth.shared("tainted-w2"));
 
         let w1 = "w1".parse().unwrap();
-        let deleted = async {
-            while bench.truth.nodes().contains(&w1) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::select! {
-            result = bench.replace("w1") => panic!("w1 was never deleted: {result:?}"),
-            () = deleted => {}
-        }
+        let deleted = poll_every(10, || !bench.truth.nodes().contains(&w1));
+        kill_when(deleted, bench.replace("w1")).await;
         bench.up().await.unwrap();
         assert_kept("an interrupted replace");
     });

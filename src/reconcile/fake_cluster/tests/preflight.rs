@@ -10,8 +10,9 @@ use regent_model::event::{Event, Events};
 use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::{assert_contains, assert_fails};
 use crate::{Action, ReconcileError, replace};
 
 const WEBHOOK_DOWN: &str = r#"Internal error occurred: failed calling webhook "vault.example.com": service "vault" not found"#;
@@ -56,13 +57,6 @@ fn protect_one_replica(bench: &Bench, node: &str) {
         .set_objects("pods", &[pod("db-0", node, "ReplicaSet", "/var/log")]);
 }
 
-fn write_file(bench: &Bench, node: &str, path: &str) -> camino::Utf8PathBuf {
-    let file = bench.disk(node).join(path);
-    fs::create_dir_all(file.parent().unwrap()).unwrap();
-    fs::write(&file, "the only copy").unwrap();
-    file
-}
-
 /// Asserts that an operation is refused with all of these words, and that it took no step.
 async fn assert_refused<T: std::fmt::Debug>(
     bench: &Bench,
@@ -70,11 +64,7 @@ async fn assert_refused<T: std::fmt::Debug>(
     words: &[&str],
 ) {
     bench.steps();
-    let error = Box::pin(operation).await.unwrap_err().to_string();
-    assert!(
-        words.iter().all(|it| error.contains(it)),
-        "{words:?} in: {error}"
-    );
+    assert_fails(Box::pin(operation).await, words);
     assert_eq!(bench.steps(), [].into());
 }
 
@@ -98,8 +88,9 @@ async fn dry_run(bench: &Bench, plan: &Plan) -> String {
 fn case_hostpath_data() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
-        let file = write_file(&bench, "w1", "var/lib/db/table");
-        write_file(&bench, "w1", "var/log/pods/0.log");
+        let file = bench.disk("w1").join("var/lib/db/table");
+        bench.write("w1", "var/lib/db/table", "the only copy");
+        bench.write("w1", "var/log/pods/0.log", "the only copy");
         fs::create_dir_all(bench.disk("w1").join("var/lib/agent/sockets")).unwrap();
         bench.truth.set_objects(
             "pods",
@@ -121,21 +112,13 @@ fn case_hostpath_data() {
         assert_refused(&bench, bench.up_to(&larger), &words).await;
         assert_eq!(dry_run(&bench, &larger).await.lines().count(), 1);
         // The step that deletes the disk checks for itself.
-        assert_refused(
-            &bench,
-            bench.act(Action::Remove("w1".parse().unwrap())),
-            &words,
-        )
-        .await;
+        let operation = bench.act(Action::Remove("w1".parse().unwrap()));
+        assert_refused(&bench, operation, &words).await;
         let discard = |name: &'static str| {
             move |site: &mut Site| site.overrides.discard = [name.to_owned()].into()
         };
-        assert_refused(
-            &bench,
-            replace_with(&bench, "w1", discard("w2:/var/lib/db")),
-            &words,
-        )
-        .await;
+        let operation = replace_with(&bench, "w1", discard("w2:/var/lib/db"));
+        assert_refused(&bench, operation, &words).await;
         assert!(file.exists());
         replace_with(&bench, "w1", discard("w1:/var/lib/db"))
             .await
@@ -149,26 +132,18 @@ fn case_hostpath_data() {
 fn data_that_no_pod_uses_now_is_found() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
-        write_file(&bench, "w1", "var/lib/db/table");
+        bench.write("w1", "var/lib/db/table", "the only copy");
         let template = pod("db", "", "ReplicaSet", "/var/lib/db");
         let mut deployment =
             json!({ "metadata": template["metadata"], "spec": { "template": template } });
         deployment["spec"]["template"]["spec"]["nodeName"].take();
         bench.truth.set_objects("deployments", &[deployment]);
-        assert_refused(
-            &bench,
-            bench.replace("w1"),
-            &["would destroy /var/lib/db", "Deployment shop/db"],
-        )
-        .await;
+        let words = ["would destroy /var/lib/db", "Deployment shop/db"];
+        assert_refused(&bench, bench.replace("w1"), &words).await;
         bench.replace("w2").await.unwrap();
         bench.cut("w1").await;
-        assert_refused(
-            &bench,
-            bench.replace("w1"),
-            &["cannot be inspected", "w1:/var/lib/db"],
-        )
-        .await;
+        let words = ["cannot be inspected", "w1:/var/lib/db"];
+        assert_refused(&bench, bench.replace("w1"), &words).await;
     });
 }
 
@@ -214,12 +189,8 @@ fn case_webhook_down() {
         let bench = Bench::new(3, 0).founded().await;
         let members = bench.truth.members();
         bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
-        assert_refused(
-            &bench,
-            bench.replace("m3"),
-            &["bootstrap token", "vault.example.com"],
-        )
-        .await;
+        let words = ["bootstrap token", "vault.example.com"];
+        assert_refused(&bench, bench.replace("m3"), &words).await;
         assert_eq!(bench.truth.members(), members);
         // No node joins, so nothing depends on the webhook.
         assert_healthy(&bench, "a refusal").await;
@@ -235,15 +206,8 @@ fn a_stopped_node_is_started_before_a_webhook_counts_as_down() {
         bench.cut("w2").await;
         bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
         let backend = async {
-            while !bench
-                .truth
-                .running
-                .lock()
-                .unwrap()
-                .contains(&"w2".parse().unwrap())
-            {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            let (running, w2) = (&bench.truth.running, "w2".parse().unwrap());
+            poll_every(20, || running.lock().unwrap().contains(&w2)).await;
             bench.truth.reject("secrets", None);
             std::future::pending::<()>().await;
         };
@@ -263,12 +227,8 @@ fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
             .truth
             .set_objects("persistentvolumes", &[volume("data", "w1")]);
         bench.truth.reject("nodes", Some(WEBHOOK_DOWN));
-        assert_refused(
-            &bench,
-            bench.replace("w1"),
-            &["keep-db", "pv/data", "register Node w1"],
-        )
-        .await;
+        let words = ["keep-db", "pv/data", "register Node w1"];
+        assert_refused(&bench, bench.replace("w1"), &words).await;
         let skip = |site: &mut Site| {
             site.overrides.skip = [SkippableCheck::Budgets, SkippableCheck::Admission].into();
         };
@@ -326,12 +286,8 @@ fn case_node_ip_flag() {
         bench.found(&plan(1)).await;
         let words = "which is not an address of m2, m3";
         assert!(dry_run(&bench, &plan(3)).await.contains(words));
-        assert_refused(
-            &bench,
-            bench.up_to(&plan(3)),
-            &["listen-metrics-urls", words],
-        )
-        .await;
+        let words = ["listen-metrics-urls", words];
+        assert_refused(&bench, bench.up_to(&plan(3)), &words).await;
     });
 }
 
@@ -346,19 +302,11 @@ fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
             })
         };
         let (elsewhere, copied) = (with("/srv/oidc.crt"), with("/etc/kubernetes/pki/oidc.crt"));
-        assert_refused(
-            &bench,
-            bench.up_to(&elsewhere),
-            &["/srv/oidc.crt, which a new node would not have"],
-        )
-        .await;
-        assert_refused(
-            &bench,
-            bench.up_to(&copied),
-            &["m1: /etc/kubernetes/pki/oidc.crt is missing"],
-        )
-        .await;
-        write_file(&bench, "m1", "etc/kubernetes/pki/oidc.crt");
+        let words = ["/srv/oidc.crt, which a new node would not have"];
+        assert_refused(&bench, bench.up_to(&elsewhere), &words).await;
+        let words = ["m1: /etc/kubernetes/pki/oidc.crt is missing"];
+        assert_refused(&bench, bench.up_to(&copied), &words).await;
+        bench.write("m1", "etc/kubernetes/pki/oidc.crt", "the only copy");
         assert_eq!(dry_run(&bench, &copied).await, "");
     });
 }
@@ -382,12 +330,10 @@ fn a_large_cluster_is_listed_in_pages() {
         bench
             .truth
             .set_objects("persistentvolumes", &volumes.collect::<Vec<_>>());
-        write_file(&bench, "w2", "var/lib/db/table");
+        bench.write("w2", "var/lib/db/table", "the only copy");
         let refusals = dry_run(&bench, &bench.larger(&["w1", "w2"])).await;
-        assert!(
-            refusals.contains("shop/db-5000") && refusals.contains("pv/data-501"),
-            "{refusals}"
-        );
+        assert_contains(&refusals, "shop/db-5000");
+        assert_contains(&refusals, "pv/data-501");
         assert_eq!(
             ["pods", "persistentvolumes"].map(|it| bench.truth.pages_served(it)),
             [10, 2]

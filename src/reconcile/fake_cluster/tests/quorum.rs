@@ -9,6 +9,7 @@ use regent_testing::authority::Authority;
 use super::{assert_healthy, on_threads};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
+use crate::fixture::assert_fails;
 use crate::operations::adopted::LENT;
 use crate::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
 
@@ -38,20 +39,17 @@ fn a_lost_quorum_is_restored_from_the_survivor() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let lost = ["m2", "m3"];
-        let told = bench.restore(&lost).await.unwrap_err().to_string();
-        assert!(told.contains("etcd has a quorum"), "{told}");
+        assert_fails(bench.restore(&lost).await, &["etcd has a quorum"]);
         let set_aside = |node: &str| bench.act(Action::SetAside(node.parse().unwrap()));
-        let told = set_aside("m2").await.unwrap_err().to_string();
-        assert!(told.contains("its etcd member answers"), "{told}");
+        assert_fails(set_aside("m2").await, &["its etcd member answers"]);
         for node in lost {
             bench.cut(node).await;
         }
-        let told = set_aside("m1").await.unwrap_err().to_string();
-        assert!(told.contains("its etcd member answers"), "{told}");
+        assert_fails(set_aside("m1").await, &["its etcd member answers"]);
         set_aside("m2").await.unwrap();
         wipe(&bench.disk("m3"));
-        let told = bench.restore(&lost[..1]).await.unwrap_err().to_string();
-        assert!(told.contains("--accept-data-loss m2,m3"), "{told}");
+        let result = bench.restore(&lost[..1]).await;
+        assert_fails(result, &["--accept-data-loss m2,m3"]);
         // An earlier restore died after swapping the two directories. This is the only copy of the data from before it.
         let etcd = bench.disk("m1").join("var/lib/etcd");
         let restored = etcd.join("restored/member");
@@ -111,10 +109,9 @@ fn an_unanswered_request_does_not_prove_a_lost_quorum() {
         }
         let is_refused = async |why: &str| {
             let told = bench.act(Action::Revive("m1".parse().unwrap())).await;
-            let told = told.unwrap_err().to_string();
-            assert!(told.contains(why), "{told}");
+            assert_fails(told, &[why]);
         };
-        let write = |file: &str, text: &str| fs::write(bench.disk("m1").join(file), text).unwrap();
+        let write = |file: &str, text: &str| bench.write("m1", file, text);
         let manifest = "etc/kubernetes/manifests/etcd.yaml";
         write("run/metrics", "http://192.0.2.1:2381");
         for flag in [
@@ -139,17 +136,15 @@ fn a_rebooted_survivor_is_recovered() {
         let bench = with_a_silent_member().await;
         let revive = || bench.act(Action::Revive("m1".parse().unwrap()));
         // As when no node has a certificate that etcd accepts.
-        let told = revive().await.unwrap_err().to_string();
-        assert!(told.contains("has a quorum"), "{told}");
-        let lost = bench.truth.root.join("cluster/lost");
+        assert_fails(revive().await, &["has a quorum"]);
+        let lost = bench.shared("lost");
         fs::write(&lost, "").unwrap();
         // No node is set aside unless the survivor's data is usable.
         let database = bench.disk("m1").join("var/lib/etcd/member/snap/db");
         let whole = fs::read(&database).unwrap();
         fs::write(&database, "").unwrap();
         let aside = bench.act(Action::SetAside("m2".parse().unwrap())).await;
-        let told = aside.unwrap_err().to_string();
-        assert!(told.contains("no other node has data"), "{told}");
+        assert_fails(aside, &["no other node has data"]);
         fs::write(&database, whole).unwrap();
         revive().await.unwrap();
         fs::remove_file(lost).unwrap();
@@ -166,29 +161,17 @@ fn a_backup_restores_a_cluster_without_data() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let backup = bench.backup();
-        let told = bench
-            .restore_from(backup.clone(), &[])
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(told.contains("etcd has a quorum"), "{told}");
+        let result = bench.restore_from(backup.clone(), &[]).await;
+        assert_fails(result, &["etcd has a quorum"]);
         for node in ["m2", "m3"] {
             bench.cut(node).await;
             wipe(&bench.disk(node));
         }
-        let told = bench
-            .restore_from(backup.clone(), &["m2", "m3"])
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(
-            told.contains("the data on m1") && told.contains("a backup would be older"),
-            "{told}"
-        );
+        let result = bench.restore_from(backup.clone(), &["m2", "m3"]).await;
+        assert_fails(result, &["the data on m1", "a backup would be older"]);
         bench.cut("m1").await;
         wipe(&bench.disk("m1"));
-        let told = bench.up().await.unwrap_err().to_string();
-        assert!(told.contains("regent restore --from"), "{told}");
+        assert_fails(bench.up().await, &["regent restore --from"]);
         bench.steps();
         let done = bench.restore_from(backup.clone(), &[]).await.unwrap();
         assert_eq!(done.survivor.unwrap().revision, backup.about.revision);
@@ -229,12 +212,11 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
 fn a_backup_falls_back_to_another_node() {
     on_threads(async || {
         let bench = Bench::new(2, 0).founded().await;
-        fs::write(bench.disk("m1").join("var/lib/regent/full"), "").unwrap();
+        bench.write("m1", "var/lib/regent/full", "");
         let (node, made, _) = back_up_now(&bench).await.unwrap();
         assert_eq!((node.as_str(), made.revision), ("m2", 7));
-        fs::write(bench.disk("m2").join("etc/kubernetes/pki/sa.key"), "").unwrap();
-        let told = back_up_now(&bench).await.unwrap_err().to_string();
-        assert!(told.contains("no room"), "{told}");
+        bench.write("m2", "etc/kubernetes/pki/sa.key", "");
+        assert_fails(back_up_now(&bench).await, &["no room"]);
     });
 }
 
@@ -254,8 +236,7 @@ fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
         let key = disk.join("etc/kubernetes/pki/ca.key");
         let right = fs::read(&key).unwrap();
         fs::write(&key, Authority::new().key()).unwrap();
-        let told = back_up_now(&bench).await.unwrap_err().to_string();
-        assert!(told.contains("cannot be restored"), "{told}");
+        assert_fails(back_up_now(&bench).await, &["cannot be restored"]);
         assert!(made.with_file_name("bench.rejected.age").exists());
         assert!(fs::exists(&older).unwrap());
 
@@ -275,8 +256,7 @@ fn no_empty_cluster_replaces_one_that_is_being_restored() {
         let bench = Bench::new(1, 0);
         let begun = bench.restore_from(backup, &[]);
         assert!(bench.killed_at(2, begun).await.is_none());
-        let told = bench.up().await.unwrap_err().to_string();
-        assert!(told.contains("the data is lost"), "{told}");
+        assert_fails(bench.up().await, &["the data is lost"]);
     });
 }
 
@@ -291,7 +271,6 @@ fn defragmentation_does_not_wait_for_a_missing_member() {
         let done: Vec<_> = done.iter().map(|member| member.node.as_str()).collect();
         assert_eq!(done, ["m3", "m1"]);
         bench.cut("m3").await;
-        let told = defragment(&bench.site()).await.unwrap_err().to_string();
-        assert!(told.contains("no quorum"), "{told}");
+        assert_fails(defragment(&bench.site()).await, &["no quorum"]);
     });
 }

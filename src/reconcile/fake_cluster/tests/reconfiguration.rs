@@ -1,15 +1,15 @@
 //! Nodes that change in place get new flags, files and kubelet settings without being recreated.
 
 use std::fs;
-use std::time::Duration;
 
 use regent_model::config::{ClusterSpec, NodeGroup, PodFailover, Tuning};
 use regent_model::plan::{Plan, PlannedFile};
 use serde_json::json;
 
-use super::on_threads;
+use super::{kill_when, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::{assert_contains, assert_fails};
 
 const SCHEDULER: &str = "etc/kubernetes/manifests/kube-scheduler.yaml";
 const KUBELET: &str = "var/lib/kubelet/config.yaml";
@@ -41,7 +41,7 @@ async fn edited_cluster(workers: u8) -> Bench {
     let bench = Bench::new(1, workers);
     let plan = in_place(&bench, |_| {});
     bench.found(&plan).await;
-    fs::write(bench.disk("m1").join(SCHEDULER), EDITED).unwrap();
+    bench.write("m1", SCHEDULER, EDITED);
     for node in plan.nodes.iter().filter(|node| node.joins()) {
         let disk = bench.disk(node.name.as_str());
         fs::write(disk.join(KUBELET), "podPidsLimit: 7\n").unwrap();
@@ -49,10 +49,6 @@ async fn edited_cluster(workers: u8) -> Bench {
     }
     bench.steps();
     bench
-}
-
-fn read(bench: &Bench, node: &str, path: &str) -> String {
-    fs::read_to_string(bench.disk(node).join(path)).unwrap()
 }
 
 #[test]
@@ -81,17 +77,14 @@ fn new_settings_reach_running_nodes_and_keep_the_edits_of_their_owner() {
         let disrupts = steps.contains("drain") || steps.contains("remove");
         assert!(steps.contains("reconfigure") && !disrupts, "{steps:?}");
         assert_eq!(bench.truth.members(), members);
-        let scheduler = read(&bench, "m1", SCHEDULER);
+        let scheduler = bench.read("m1", SCHEDULER);
         let has_both = scheduler.contains("--own=1") && scheduler.contains("--v=4");
         assert!(has_both, "{scheduler}");
         for node in ["m1", "w1"] {
-            assert_eq!(
-                read(&bench, node, KUBELET),
-                "maxPods: 50\npodPidsLimit: 7\n"
-            );
+            assert_eq!(bench.read(node, KUBELET), "maxPods: 50\npodPidsLimit: 7\n");
             let flags = "KUBELET_KUBEADM_ARGS=\"--own=1 --v=3\"\n";
-            assert_eq!(read(&bench, node, FLAGS), flags);
-            assert_eq!(read(&bench, node, "etc/extra/policy"), "text");
+            assert_eq!(bench.read(node, FLAGS), flags);
+            assert_eq!(bench.read(node, "etc/extra/policy"), "text");
         }
         let stored = &bench.truth.object(KUBELET_MAP)["data"]["kubelet"];
         assert_eq!(stored, "maxPods: 50\nsyncFrequency: 1s\n");
@@ -104,17 +97,15 @@ fn a_component_that_does_not_come_up_gets_its_manifest_back() {
     on_threads(async || {
         let bench = edited_cluster(0).await;
         let plan = with_scheduler_flag(&bench, "crash", "true");
-        let error = bench.up_to(&plan).await.unwrap_err().to_string();
-        for words in [
+        let words = [
             "it last logged: it crashes",
             "back at its previous settings",
-        ] {
-            assert!(error.contains(words), "{error}");
-        }
-        assert_eq!(read(&bench, "m1", SCHEDULER), EDITED);
+        ];
+        assert_fails(bench.up_to(&plan).await, &words);
+        assert_eq!(bench.read("m1", SCHEDULER), EDITED);
         // Undoing the change in the file has nothing to restart.
         bench.up_to(&in_place(&bench, |_| {})).await.unwrap();
-        assert_eq!(read(&bench, "m1", SCHEDULER), EDITED);
+        assert_eq!(bench.read("m1", SCHEDULER), EDITED);
         assert!(bench.record().reconfiguring.is_empty());
     });
 }
@@ -127,20 +118,13 @@ fn an_interrupted_change_can_be_undone() {
         let bench = edited_cluster(0).await;
         let plan = with_scheduler_flag(&bench, "v", "4");
         let staging = bench.disk("m1").join("var/lib/regent/settings");
-        let is_restarted = async {
-            while !staging.join("restarted").exists() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::select! {
-            result = bench.up_to(&plan) => panic!("it was not killed: {result:?}"),
-            () = is_restarted => {}
-        }
+        let is_restarted = poll_every(10, || staging.join("restarted").exists());
+        kill_when(is_restarted, bench.up_to(&plan)).await;
         fs::write(staging.join("confirmed"), "").unwrap();
-        assert!(read(&bench, "m1", SCHEDULER).contains("--v=4"));
+        assert!(bench.read("m1", SCHEDULER).contains("--v=4"));
         let undone = bench.up_to(&in_place(&bench, |_| {})).await;
         assert_eq!(undone.unwrap(), Outcome::Changed);
-        let scheduler = read(&bench, "m1", SCHEDULER);
+        let scheduler = bench.read("m1", SCHEDULER);
         let is_as_before = scheduler.contains("--own=1") && !scheduler.contains("--v=");
         assert!(is_as_before, "{scheduler}");
     });
@@ -199,7 +183,7 @@ fn timers_change_both_ways_without_recreating_a_node() {
             let steps = bench.steps();
             let disrupts = steps.contains("drain") || steps.contains("remove");
             assert!(steps.contains("reconfigure") && !disrupts, "{steps:?}");
-            let has = |node, path, text| read(&bench, node, path).contains(text);
+            let has = |node, path, text| bench.read(node, path).contains(text);
             assert_eq!(has("m1", ETCD, "--election-timeout=250"), !is_default);
             assert_eq!(has("m1", SCHEDULER, "lease-duration=5s"), !is_default);
             assert_eq!(bench.disk("m1").join(EVICTION).exists(), !is_default);
@@ -226,7 +210,7 @@ fn faster_load_balancers_restart_no_component() {
         bench.steps();
         let fast = bench.planned(|spec| spec.load_balancer.tuning = Tuning::Fast);
         bench.up_to(&fast).await.unwrap();
-        assert!(read(&bench, "lb1", "etc/haproxy/haproxy.cfg").contains("tcp-ut"));
+        assert_contains(&bench.read("lb1", "etc/haproxy/haproxy.cfg"), "tcp-ut");
         let steps = bench.steps();
         assert!(
             steps.contains("load balancer") && !steps.contains("reconfigure"),
@@ -240,14 +224,14 @@ fn etcd_nodes_get_new_timers_in_place() {
     on_threads(async || {
         let bench = Bench::with_etcd(1, 1, 0).founded().await;
         write_default_timers(&bench);
-        let kubelet = read(&bench, "e1", KUBELET);
+        let kubelet = bench.read("e1", KUBELET);
         let plan = bench.planned(|spec| {
             spec.load_balancer.tuning = Tuning::Fastest;
             spec.pod_failover = Some(PodFailover::Stock);
         });
         bench.up_to(&plan).await.unwrap();
-        assert!(read(&bench, "e1", ETCD).contains("--election-timeout=250"));
-        assert_eq!(read(&bench, "e1", KUBELET), kubelet);
+        assert!(bench.read("e1", ETCD).contains("--election-timeout=250"));
+        assert_eq!(bench.read("e1", KUBELET), kubelet);
     });
 }
 
@@ -260,7 +244,6 @@ fn a_node_that_is_resized_with_new_timers_is_still_recreated() {
             (spec.workers.cpus, spec.pod_failover) = (4, Some(PodFailover::Stock));
         });
         bench.up_to(&plan).await.unwrap();
-        let steps = bench.steps();
-        assert!(steps.contains("remove"), "{steps:?}");
+        bench.assert_steps(&["remove"]);
     });
 }

@@ -1,14 +1,13 @@
 //! A node is replaced by a new one of the same name.
 
 use std::fs;
-use std::time::Duration;
 
-use regent_store::image::NodeImage;
 use serde_json::json;
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, kill_when, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
+use crate::fixture::{assert_fails, lost_image};
 use crate::replace;
 
 /// Any node can be replaced, including the first, unless it has the last copy of etcd's data.
@@ -26,7 +25,7 @@ fn nodes_are_replaced() {
         assert_ne!(member("m1"), before, "m1 is the old one");
         let leader = bench.truth.leader().unwrap();
         assert_eq!(leader.node, "m2", "m1 did not transfer its leadership");
-        let told = fs::read_to_string(bench.truth.root.join("cluster/told")).unwrap();
+        let told = fs::read_to_string(bench.shared("told")).unwrap();
         let drain =
             "set server control-plane/m1 state drain; set server unchecked/m1 state drain\n";
         assert_eq!(told, drain.repeat(2), "what both load balancers were told");
@@ -43,8 +42,7 @@ fn nodes_are_replaced() {
         // A permanently lost node does not keep others from joining. It is reported at the end.
         bench.break_down("w1");
         let before = member("m2");
-        let told = bench.replace("m2").await.unwrap_err().to_string();
-        assert!(told.contains("w1"), "{told}");
+        assert_fails(bench.replace("m2").await, &["w1"]);
         assert_ne!(member("m2"), before, "m2 is the old one");
         assert_eq!(bench.truth.members().len(), 3);
         wipe(&bench.disk("m1"));
@@ -53,10 +51,9 @@ fn nodes_are_replaced() {
         assert_eq!(bench.truth.members().len(), 3);
 
         let only = Bench::new(1, 0).founded().await;
-        let told = only.replace("m1").await.unwrap_err().to_string();
-        assert!(told.contains("the only copy"), "{told}");
-        let told = only.replace("lb1").await.unwrap_err().to_string();
-        assert!(told.contains("without its only load balancer"), "{told}");
+        assert_fails(only.replace("m1").await, &["the only copy"]);
+        let result = only.replace("lb1").await;
+        assert_fails(result, &["without its only load balancer"]);
         assert_healthy(&only, "the only node was to be replaced").await;
     });
 }
@@ -66,7 +63,7 @@ fn nodes_are_replaced() {
 fn a_join_avoids_an_api_server_that_is_starting() {
     on_threads(async || {
         let bench = Bench::new(2, 1).founded().await;
-        let starting = bench.truth.root.join("cluster/starting-m1");
+        let starting = bench.shared("starting-m1");
         fs::write(&starting, "").unwrap();
         bench.replace("w1").await.unwrap();
         fs::remove_file(starting).unwrap();
@@ -87,8 +84,7 @@ fn a_node_is_not_replaced_without_its_image_archives() {
                 Some(text) => fs::write(&archive, text).unwrap(),
                 None => fs::remove_file(&archive).unwrap(),
             }
-            let told = bench.replace("w1").await.unwrap_err().to_string();
-            assert!(told.contains(archive.as_str()), "{told}");
+            assert_fails(bench.replace("w1").await, &[archive.as_str()]);
             assert!(bench.steps().is_empty(), "something was done");
         }
         assert_healthy(&bench, "a node was to be replaced").await;
@@ -103,16 +99,10 @@ fn a_node_is_not_replaced_without_its_image_archives() {
 fn a_node_is_not_replaced_without_a_boot_image() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
-        let lost = NodeImage {
-            root: "/nowhere".into(),
-            containerd: "/nowhere".into(),
-            machine: None,
-            parts: Vec::new(),
-        };
+        let lost = lost_image();
         let (site, w1) = (bench.site(), "w1".parse().unwrap());
         let told = Box::pin(replace(&site, &lost, &w1)).await;
-        let told = told.unwrap_err().to_string();
-        assert!(told.contains("`regent up`"), "{told}");
+        assert_fails(told, &["`regent up`"]);
         drop(site);
         assert_healthy(&bench, "a refusal").await;
     });
@@ -137,15 +127,8 @@ fn a_replacement_is_killed() {
         let told = bench.killed_at(20, bench.replace("m2")).await;
         assert!(told.is_none(), "done before: {told:?}");
         goes_on().await;
-        let gone = async {
-            while bench.truth.nodes().contains(&m2) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::select! {
-            told = bench.replace("m2") => panic!("there was an m2 all the time: {told:?}"),
-            () = gone => {}
-        }
+        let gone = poll_every(10, || !bench.truth.nodes().contains(&m2));
+        kill_when(gone, bench.replace("m2")).await;
         goes_on().await;
         assert_healthy(&bench, "a replacement was killed").await;
         assert_eq!(bench.truth.members().len(), 3);

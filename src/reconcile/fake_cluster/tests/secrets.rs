@@ -24,7 +24,7 @@ fn encrypting() -> Bench {
 fn secrets_have_one_key() {
     on_threads(async || {
         let bench = encrypting().founded().await;
-        let key = |node: &str| fs::read_to_string(bench.disk(node).join(FILE)).unwrap();
+        let key = |node: &str| bench.read(node, FILE);
         let drawn = key("m1");
         assert!(drawn.contains("- secretbox:"), "{drawn}");
         assert_eq!(key("m2"), drawn);
@@ -55,7 +55,7 @@ fn the_key_is_replaced_from_every_point() {
             };
             let rotated = rotated.unwrap();
             for node in ["m1", "m2"] {
-                let keys = fs::read_to_string(bench.disk(node).join(FILE)).unwrap();
+                let keys = bench.read(node, FILE);
                 let keys = encryption_keys(&keys).unwrap();
                 let numbers: Vec<_> = keys.iter().map(|key| key.number()).collect();
                 assert_eq!(numbers, [rotated.key], "killed at command {commands}");

@@ -1,15 +1,15 @@
 //! Flags, names, labels, taints and manifests from cluster.yaml are applied to a running cluster.
 
 use std::fs;
-use std::time::Duration;
 
 use regent_model::config::{SecretsCipher, Taint};
 use regent_model::plan::render::kubeadm::encryption_keys;
 
 use super::secrets::FILE;
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, kill_when, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::assert_fails;
 
 /// The nodes that a flag affects are recreated one at a time, after kubeadm's configuration is updated. An unencrypted
 /// cluster starts to encrypt Secrets this way, and no API server meets a Secret that it cannot read.
@@ -29,21 +29,13 @@ fn flags_and_encryption_come_node_by_node() {
             Vec::from_iter(keys.iter().map(|key| key.number()))
         };
         // Killed while the first node is recreated: it still writes Secrets as the others do.
-        let begun = async {
-            while !file("m1").exists() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::select! {
-            told = bench.up_to(&plan) => panic!("it was not killed: {told:?}"),
-            () = begun => {}
-        }
+        let begun = poll_every(10, || file("m1").exists());
+        kill_when(begun, bench.up_to(&plan)).await;
         assert_eq!(keys("m1"), [0, 1]);
         assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Changed);
         assert_eq!(["m1", "m2", "m3"].map(keys), [[1], [1], [1]]);
         assert_eq!(bench.truth.sealed(), "key1");
-        let steps = bench.steps();
-        assert!(steps.contains("configuration"), "{steps:?}");
+        bench.assert_steps(&["configuration"]);
         let after = bench.truth.members();
         let same = before
             .iter()
@@ -54,12 +46,7 @@ fn flags_and_encryption_come_node_by_node() {
         let told = bench.truth.object(told)["data"]["ClusterConfiguration"].to_string();
         assert!(told.contains("scheduler:\\n  extraArgs:"), "{told}");
         assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Unchanged);
-        let told = bench
-            .up_to(&bench.truth.plan)
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(told.contains("secretbox → none"), "{told}");
+        assert_fails(bench.up_to(&bench.truth.plan).await, &["secretbox → none"]);
     });
 }
 

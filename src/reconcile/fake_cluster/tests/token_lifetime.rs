@@ -10,12 +10,13 @@ use super::on_threads;
 use crate::fake_cluster::bench::Bench;
 use crate::{rotate_service_account_key, rotate_service_account_key_with};
 
-const MANIFEST: &str = "etc/kubernetes/manifests/kube-apiserver.yaml";
+pub(super) const MANIFEST: &str = "etc/kubernetes/manifests/kube-apiserver.yaml";
 
-fn age(bench: &Bench, path: &str, minutes: u64) {
+/// Backdates a file on a node.
+pub(super) fn age(bench: &Bench, node: &str, path: &str, minutes: u64) {
     let file = File::options()
         .write(true)
-        .open(bench.disk("m1").join(path));
+        .open(bench.disk(node).join(path));
     let then = SystemTime::now() - Duration::from_secs(60 * minutes);
     file.unwrap().set_modified(then).unwrap();
 }
@@ -23,10 +24,10 @@ fn age(bench: &Bench, path: &str, minutes: u64) {
 /// A cluster whose new key has been signing for this long.
 async fn rotated(minutes: u64) -> Bench {
     let bench = Bench::new(1, 0).founded().await;
-    age(&bench, MANIFEST, 60);
+    age(&bench, "m1", MANIFEST, 60);
     assert!(hours_left(&bench).await.is_some());
-    age(&bench, "etc/kubernetes/pki/sa.key", minutes + 1);
-    age(&bench, "run/started", minutes);
+    age(&bench, "m1", "etc/kubernetes/pki/sa.key", minutes + 1);
+    age(&bench, "m1", "run/started", minutes);
     bench
 }
 
@@ -89,7 +90,7 @@ fn an_api_server_restart_does_not_restart_the_wait() {
     on_threads(async || {
         let bench = rotated(20 * 60).await;
         assert_eq!(hours_left(&bench).await, Some(4));
-        age(&bench, "run/started", 0);
+        age(&bench, "m1", "run/started", 0);
         assert_eq!(hours_left(&bench).await, Some(4));
     });
 }

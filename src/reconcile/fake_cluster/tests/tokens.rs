@@ -1,8 +1,8 @@
 //! Rotation of the service account signing key.
 
-use std::fs::{self, File};
-use std::time::{Duration, SystemTime};
+use std::fs;
 
+use super::token_lifetime::{MANIFEST, age};
 use super::{assert_healthy, on_threads};
 use crate::fake_cluster::bench::Bench;
 use crate::{Outcome, rotate_service_account_key};
@@ -12,21 +12,9 @@ use crate::{Outcome, rotate_service_account_key};
 fn service_account_key_rotation() {
     on_threads(async || {
         let bench = Bench::new(2, 0).founded().await;
-        let key = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.key");
-        let age = |path, hours: u64| {
-            let then = SystemTime::now() - Duration::from_secs(3600 * hours);
-            File::options()
-                .write(true)
-                .open(path)
-                .unwrap()
-                .set_modified(then)
-                .unwrap();
-        };
+        let key = "etc/kubernetes/pki/sa.key";
         for node in ["m1", "m2"] {
-            let pod = bench
-                .disk(node)
-                .join("etc/kubernetes/manifests/kube-apiserver.yaml");
-            age(pod, 1);
+            age(&bench, node, MANIFEST, 60);
         }
         let mut commands = 1;
         let signed = loop {
@@ -40,7 +28,7 @@ fn service_account_key_rotation() {
         assert!(commands > 10, "killed only until command {commands}");
         assert_eq!((signed.key, signed.old_until.is_some()), (2, true));
         let numbers = |node: &str| -> Vec<String> {
-            let text = fs::read_to_string(key(node)).unwrap();
+            let text = bench.read(node, key);
             let told = text
                 .lines()
                 .filter_map(|line| line.strip_prefix("regent: key "));
@@ -56,8 +44,8 @@ fn service_account_key_rotation() {
         for node in ["m1", "m2"] {
             let started = bench.disk(node).join("run/started");
             assert!(started.exists(), "{node} has not started again");
-            age(started, 25);
-            age(key(node), 25);
+            age(&bench, node, "run/started", 25 * 60);
+            age(&bench, node, key, 25 * 60);
         }
         // By the nodes' clocks, which are behind this machine's, they have just started.
         let clock = bench.truth.root.join("programs/date");

@@ -4,12 +4,14 @@ use std::fs;
 use std::time::Duration;
 
 use regent_infra::provider::Boot;
+use regent_infra::site::Site;
 use regent_model::config::{Connect, KubernetesVersion, UpgradeStrategy, Versions};
 use regent_model::plan::Plan;
 use serde_json::json;
 
-use super::on_threads;
+use super::{kill_when, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::assert_fails;
 use crate::operations::upgrade;
 use crate::{Outcome, ReconcileError};
 
@@ -68,26 +70,12 @@ fn a_node_that_has_left_returns_with_the_new_version() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
         let proxy = has_a_proxy(&bench);
-        let has_left = async {
-            while bench.truth.members().len() == 3 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::select! {
-            told = bench.up_to(&newer) => panic!("it was not killed: {told:?}"),
-            () = has_left => {}
-        }
+        let has_left = poll_every(1, || bench.truth.members().len() != 3);
+        kill_when(has_left, bench.up_to(&newer)).await;
         bench.cut("m2").await;
-        let is_back = async {
-            while bench.truth.members().len() < 3 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::select! {
-            told = bench.up_to(&newer) => panic!("m1 did not come back: {told:?}"),
-            () = is_back => {}
-        }
-        let read = |path| fs::read_to_string(bench.disk("m1").join(path)).unwrap();
+        let is_back = poll_every(1, || bench.truth.members().len() >= 3);
+        kill_when(is_back, bench.up_to(&newer)).await;
+        let read = |path| bench.read("m1", path);
         assert_eq!(read("run/version").trim(), newer.kubernetes.tag());
         assert!(read("var/lib/regent/imported").contains(&proxy));
     });
@@ -113,14 +101,13 @@ async fn are_refused_first(bench: &Bench, newer: &Plan) {
         let flags = &mut spec.kubeadm.extra_args.api_server;
         flags.insert("profiling".to_owned(), "false".to_owned());
     });
-    let shared = |name: &str| bench.truth.root.join("cluster").join(name);
     let KubernetesVersion { minor, .. } = newer.kubernetes;
     let requested = format!(
         "apiserver_requested_deprecated_apis{{group=\"networking.k8s.io\",removed_release=\"1.{minor}\",\
          resource=\"servicecidrs\",subresource=\"\",version=\"v1beta1\"}} 1\n"
     );
-    fs::write(shared("requested"), requested).unwrap();
-    fs::write(shared("alone"), "m2").unwrap();
+    fs::write(bench.shared("requested"), requested).unwrap();
+    fs::write(bench.shared("alone"), "m2").unwrap();
     let seen = bench.refusals(newer).await;
     let told: Vec<_> = seen.iter().map(ToString::to_string).collect();
     assert!(told[0].contains("written through it: spare"), "{told:?}");
@@ -132,7 +119,7 @@ async fn are_refused_first(bench: &Bench, newer: &Plan) {
     );
     assert_eq!(bench.steps(), [].into());
     for name in ["requested", "alone"] {
-        fs::remove_file(shared(name)).unwrap();
+        fs::remove_file(bench.shared(name)).unwrap();
     }
     assert_eq!(bench.refusals(newer).await, []);
 }
@@ -218,15 +205,8 @@ async fn m1_does_not_come_up(bench: &Bench, newer: &Plan) {
     let version = newer.kubernetes.tag();
     fs::write(disk.join("var/lib/regent/broken"), version).unwrap();
     let kubeadm = disk.join("run/units/regent-kubeadm");
-    let upgraded = async {
-        while !bench.truth.is_stuck(&m1) || kubeadm.exists() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::select! {
-        told = bench.up_to(newer) => panic!("it was not killed: {told:?}"),
-        () = upgraded => {}
-    }
+    let upgraded = poll_every(10, || bench.truth.is_stuck(&m1) && !kubeadm.exists());
+    kill_when(upgraded, bench.up_to(newer)).await;
 }
 
 /// The only control-plane node saves a copy of etcd's data. Without room for it, the node is not drained.
@@ -236,8 +216,7 @@ fn a_single_node_is_upgraded_in_place() {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 1, 0).await;
         let kept = bench.disk("m1").join("var/lib/regent");
         fs::write(kept.join("full"), "").unwrap();
-        let told = bench.up_to(&newer).await.unwrap_err().to_string();
-        assert!(told.contains("no room for a copy"), "{told}");
+        assert_fails(bench.up_to(&newer).await, &["no room for a copy"]);
         assert_eq!(bench.truth.pods("m1"), 1, "its pod had to leave");
         fs::remove_file(kept.join("full")).unwrap();
         assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Changed);
@@ -257,23 +236,14 @@ fn servers_need_no_images_of_the_version_before() {
         let mut site = bench.site();
         upgrade::begin(&site, &old).unwrap();
         site.plan = newer;
-        let images = upgrade::images_of_addons(&site, Duration::ZERO)
-            .await
-            .unwrap();
+        let addon_images =
+            async |site: &Site| upgrade::images_of_addons(site, Duration::ZERO).await;
+        let images = addon_images(&site).await.unwrap();
         assert_eq!(images.len(), 1);
         fs::remove_file(&images[0].source).unwrap();
-        assert!(
-            upgrade::images_of_addons(&site, Duration::ZERO)
-                .await
-                .is_err()
-        );
+        assert!(addon_images(&site).await.is_err());
         site.plan.connect = Connect::Machines;
-        assert_eq!(
-            upgrade::images_of_addons(&site, Duration::ZERO)
-                .await
-                .unwrap(),
-            []
-        );
+        assert_eq!(addon_images(&site).await.unwrap(), []);
     });
 }
 

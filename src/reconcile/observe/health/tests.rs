@@ -5,7 +5,7 @@ use regent_clients::kubernetes::{Lease, PodStatus, Rollout};
 use regent_model::fixture::planned;
 
 use super::*;
-use crate::observe::state::NodeObservation;
+use crate::fixture::{api, guest, strings};
 use crate::planner;
 
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
@@ -14,17 +14,25 @@ fn ago(seconds: i64) -> Timestamp {
     NOW - SignedDuration::from_secs(seconds)
 }
 
+fn rolled_out(replicas: i32) -> Rollout {
+    Rollout {
+        wanted: replicas,
+        available: replicas,
+        observed: true,
+        pinned: false,
+    }
+}
+
 /// A healthy cluster whose nodes booted 100 s ago.
 fn healthy() -> (Plan, ObservedState) {
     let plan = planned(|spec| spec.workers.count = 1);
     let mut observed = planner::after_up(&plan);
     let servers: BTreeSet<_> = plan.control_plane().map(|node| node.name.clone()).collect();
     for node in &plan.nodes {
-        guest(&mut observed, node.name.as_str(), |guest| {
-            (guest.booted, guest.now) = (Some(ago(100)), Some(NOW));
-            guest.past = guest.now;
-            guest.servers = servers.clone();
-        });
+        let guest = guest(&mut observed, node.name.as_str());
+        (guest.booted, guest.now) = (Some(ago(100)), Some(NOW));
+        guest.past = guest.now;
+        guest.servers = servers.clone();
         lease(&mut observed, node.name.as_str(), 3);
     }
     let pod = |name: &str, node: &str| PodStatus {
@@ -36,12 +44,7 @@ fn healthy() -> (Plan, ObservedState) {
         containers: vec![format!("{name}1")],
     };
     let api = api(&mut observed);
-    api.dns = Some(Rollout {
-        wanted: 4,
-        available: 4,
-        observed: true,
-        pinned: false,
-    });
+    api.dns = Some(rolled_out(4));
     let hosts = ["m1", "m2", "m3", "w1"];
     api.dns_pods = hosts
         .map(|node| pod(&format!("dns-{node}-"), node))
@@ -50,10 +53,9 @@ fn healthy() -> (Plan, ObservedState) {
         .map(|node| pod(&format!("proxy-{node}-"), node))
         .to_vec();
     for node in hosts {
-        guest(&mut observed, node, |guest| {
-            let containers = [format!("proxy-{node}-1"), format!("dns-{node}-1")];
-            guest.containers = containers.into();
-        });
+        let guest = guest(&mut observed, node);
+        let containers = [format!("proxy-{node}-1"), format!("dns-{node}-1")];
+        guest.containers = containers.into();
     }
     for node in ["m1", "m2", "m3"] {
         for controller in CONTROLLERS {
@@ -62,27 +64,13 @@ fn healthy() -> (Plan, ObservedState) {
                 ready: false,
                 ..pod(&format!("{controller}-{node}"), node)
             };
-            guest(&mut observed, node, |guest| {
-                guest.containers.extend(pod.containers.clone());
-            });
+            guest(&mut observed, node)
+                .containers
+                .extend(pod.containers.clone());
             self::api(&mut observed).controller_pods.push(pod);
         }
     }
     (plan, observed)
-}
-
-fn guest(observed: &mut ObservedState, node: &str, change: impl FnOnce(&mut NodeObservation)) {
-    match observed.nodes.get_mut(&node.parse().unwrap()) {
-        Some(Inside::Answers(guest)) => change(guest),
-        other => panic!("{other:?}"),
-    }
-}
-
-fn api(observed: &mut ObservedState) -> &mut ApiObservation {
-    match &mut observed.api {
-        Api::Answers(seen) => seen,
-        Api::Silent(why) => panic!("{why}"),
-    }
 }
 
 fn lease(observed: &mut ObservedState, node: &str, seconds: i64) {
@@ -110,9 +98,9 @@ fn a_healthy_cluster_lacks_nothing() {
 #[test]
 fn a_scheduler_that_does_not_run_is_missing() {
     let mut cluster = healthy();
-    guest(&mut cluster.1, "m2", |guest| {
-        guest.containers.remove("kube-scheduler-m21");
-    });
+    guest(&mut cluster.1, "m2")
+        .containers
+        .remove("kube-scheduler-m21");
     api(&mut cluster.1)
         .controller_pods
         .retain(|pod| pod.name != "kube-controller-manager-m3");
@@ -128,10 +116,9 @@ fn case_stale() {
     let mut cluster = healthy();
     let nodes = cluster.0.nodes.clone();
     for node in &nodes {
-        guest(&mut cluster.1, node.name.as_str(), |guest| {
-            guest.booted = Some(ago(2));
-            guest.containers = BTreeSet::new();
-        });
+        let guest = guest(&mut cluster.1, node.name.as_str());
+        guest.booted = Some(ago(2));
+        guest.containers = BTreeSet::new();
     }
     assert_eq!(
         missing(&cluster),
@@ -144,11 +131,10 @@ fn case_stale() {
         ]
     );
     for node in &nodes {
-        guest(&mut cluster.1, node.name.as_str(), |guest| {
-            guest.containers.insert(format!("proxy-{}-1", node.name));
-            let controllers = CONTROLLERS.map(|name| format!("{name}-{}1", node.name));
-            guest.containers.extend(controllers);
-        });
+        let guest = guest(&mut cluster.1, node.name.as_str());
+        guest.containers.insert(format!("proxy-{}-1", node.name));
+        let controllers = CONTROLLERS.map(|name| format!("{name}-{}1", node.name));
+        guest.containers.extend(controllers);
     }
     // Kubelets have reported, the pods have not been started again.
     for node in &nodes {
@@ -156,9 +142,9 @@ fn case_stale() {
     }
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
     // A new container runs, but its kubelet has not reported it.
-    guest(&mut cluster.1, "m1", |guest| {
-        guest.containers.insert("dns-m1-2".to_owned());
-    });
+    guest(&mut cluster.1, "m1")
+        .containers
+        .insert("dns-m1-2".to_owned());
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
     api(&mut cluster.1).dns_pods[0].containers = vec!["dns-m1-2".to_owned()];
     assert_eq!(missing(&cluster), ["DNS: coredns 1 of 4"]);
@@ -187,21 +173,13 @@ fn cordoned_and_tainted_by_hand_is_healthy() {
 #[test]
 fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
     let mut cluster = healthy();
-    let scaled = |observed: &mut ObservedState, wanted| {
-        api(observed).dns = Some(Rollout {
-            wanted,
-            available: wanted,
-            observed: true,
-            pinned: false,
-        });
-    };
     for wanted in [0, 1] {
-        scaled(&mut cluster.1, wanted);
+        api(&mut cluster.1).dns = Some(rolled_out(wanted));
         assert_eq!(missing(&cluster), [format!("DNS: coredns {wanted} of 4")]);
     }
     cluster.0.nodes[0].adopted = true;
     assert_eq!(missing(&cluster), Vec::<String>::new());
-    scaled(&mut cluster.1, 0);
+    api(&mut cluster.1).dns = Some(rolled_out(0));
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
 }
 
@@ -225,10 +203,9 @@ fn pinned_coredns_pods_may_share_a_node() {
     let api = api(&mut cluster.1);
     api.dns_pods = vec![api.dns_pods[0].clone(); 2];
     api.dns = Some(Rollout {
-        wanted: 4,
         available: 2,
-        observed: true,
         pinned: true,
+        ..rolled_out(4)
     });
     assert_eq!(missing(&cluster), Vec::<String>::new());
 }
@@ -311,7 +288,7 @@ fn unreachable_components_are_named() {
 fn two_address_holders_get_a_hint_about_vrrp() {
     let mut cluster = healthy();
     for node in ["lb1", "m1"] {
-        guest(&mut cluster.1, node, |guest| guest.endpoint = true);
+        guest(&mut cluster.1, node).endpoint = true;
     }
     let missing = missing(&cluster).join("\n");
     let told = [
@@ -329,9 +306,7 @@ fn alarms_and_expired_certificates_are_named() {
     if let Some(status) = cluster.1.etcd.statuses.get_mut(&m1) {
         status.errors = vec!["alarm:NOSPACE ".to_owned()];
     }
-    guest(&mut cluster.1, "m1", |guest| {
-        guest.certificates = vec![("CN=kube-apiserver".to_owned(), ago(10))];
-    });
+    guest(&mut cluster.1, "m1").certificates = vec![("CN=kube-apiserver".to_owned(), ago(10))];
     assert_eq!(
         missing(&cluster),
         [
@@ -350,11 +325,7 @@ fn servers_are_those_with_a_good_check_that_was_done() {
     let csv = "# pxname,svname,qcur,status,weight,check_status\n\
                masters,m1,0,UP,1,L7OK\nmasters,m2,0,DOWN 1/2,1,L4CON\nmasters,m3,0,UP 2/3,1,* L7OK\n\
                masters,m4,0,UP,1,INI\nany,m2,0,no check,1,\n";
-    let up: Vec<_> = servers(csv)
-        .into_iter()
-        .map(|name| name.to_string())
-        .collect();
-    assert_eq!(up, ["m1", "m3"]);
+    assert_eq!(strings(servers(csv)), ["m1", "m3"]);
     assert!(servers("").is_empty());
     assert!(servers("# pxname,other\nmasters,m1\n").is_empty());
 }

@@ -2,6 +2,7 @@ use regent_model::fixture::planned;
 use serde_json::json;
 
 use super::*;
+use crate::fixture::assert_fails;
 
 #[test]
 fn only_the_scripts_file_names_are_accepted() {
@@ -36,11 +37,8 @@ fn adopted_node_is_the_last_choice_for_a_backup() {
     }
     assert_eq!(names(&plan, None), ["m2", "m3", "m1"]);
     plan.nodes.retain(|node| node.adopted);
-    let refused = backup_nodes(&plan, Some(&m1)).unwrap_err().to_string();
-    assert!(
-        refused.contains("no control-plane node can make a backup"),
-        "{refused}"
-    );
+    let result = backup_nodes(&plan, Some(&m1));
+    assert_fails(result, &["no control-plane node can make a backup"]);
 }
 
 #[test]

@@ -238,6 +238,7 @@ fn minor(version: &str) -> Option<(u16, u16)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::node_at;
 
     #[test]
     fn clients_of_a_removed_api_are_named() {
@@ -258,16 +259,11 @@ mod tests {
 
     #[test]
     fn a_kubelet_may_be_three_minor_versions_behind() {
-        let node = |name: &str, kubelet: &str| NodeStatus {
-            name: name.to_owned(),
-            kubelet: kubelet.to_owned(),
-            ..NodeStatus::default()
-        };
         let nodes = [
-            node("m1", "v1.36.3"),
-            node("older", "v1.34.0"),
-            node("oldest", "v1.33.9"),
-            node("new", ""),
+            node_at("m1", "v1.36.3"),
+            node_at("older", "v1.34.0"),
+            node_at("oldest", "v1.33.9"),
+            node_at("new", ""),
         ];
         let wanted = crate::operations::upgrade::tests::of;
         assert_eq!(too_old(&nodes, &wanted("1.36.3")), []);

@@ -1,19 +1,18 @@
 use regent_infra::provider::DomainState;
 use regent_model::plan::Plan;
 
+use crate::fixture::assert_contains;
 use crate::observe::state::{Api, Kubeconfig, ObservedState};
 use crate::planner::fixture::{
-    actions, all_actions, blank, change, cluster, forget_member, name, no_quorum, plan_with_etcd,
-    refusals, silence,
+    actions, all_actions, at_rest, blank, change, cluster, fail_to_start, forget_member, name,
+    no_quorum, plan_with_etcd, refusals, set_ca,
 };
-use crate::planner::{after_up, next};
+use crate::planner::next;
 
 /// A cluster in which one control-plane node was reset and initialised by hand. Its etcd member is silent.
 fn initialised_by_hand(node: &str) -> (Plan, ObservedState) {
     let (plan, mut observed) = cluster(3, 2);
-    change(&mut observed, node, |guest| {
-        guest.ca = Some("another".to_owned());
-    });
+    set_ca(&mut observed, node, "another");
     observed.etcd.statuses.remove(&name(node));
     (plan, observed)
 }
@@ -43,8 +42,7 @@ fn a_node_of_another_cluster_joins_this_one() {
 fn another_cluster_does_not_replace_an_unreachable_one() {
     let (plan, mut observed) = initialised_by_hand("m2");
     for node in ["m1", "m3"] {
-        silence(&mut observed, node);
-        observed.run.given_up.insert(name(node));
+        fail_to_start(&mut observed, node);
     }
     observed.etcd = Default::default();
     observed.api = Api::Silent("no answer".to_owned());
@@ -70,8 +68,7 @@ fn a_majority_of_all_nodes_identifies_the_cluster() {
     observed.trusted = Some(another());
     observed.kubeconfig = Kubeconfig::Usable { ca: another() };
     observed.api = Api::Silent("no answer".to_owned());
-    silence(&mut observed, "m3");
-    observed.run.given_up.insert(name("m3"));
+    fail_to_start(&mut observed, "m3");
     assert_eq!(actions(&plan, &observed), ["kubeconfig m1"]);
     // With two more nodes, those two are no majority.
     for node in ["m4", "m5"] {
@@ -107,8 +104,7 @@ fn a_node_with_the_next_ca_belongs_to_the_cluster() {
 #[test]
 fn members_restart_only_while_none_is_missing() {
     let plan = plan_with_etcd(3, 1, 0);
-    let mut observed = after_up(&plan);
-    observed.run = Default::default();
+    let mut observed = at_rest(&plan);
     change(&mut observed, "e1", |guest| guest.rotating = true);
     assert_eq!(actions(&plan, &observed), ["trust"]);
     blank(&mut observed, "e3");
@@ -128,19 +124,13 @@ fn regent_does_not_guess_between_two_clusters() {
         plan_with_etcd(3, 2, 2),
     ];
     for (plan, node) in both.iter().flat_map(|plan| [(plan, "m1"), (plan, "m2")]) {
-        let mut observed = after_up(plan);
-        observed.run = Default::default();
-        change(&mut observed, node, |guest| {
-            guest.ca = Some("another".to_owned());
-        });
+        let mut observed = at_rest(plan);
+        set_ca(&mut observed, node, "another");
         (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
         observed.api = Api::Silent("no kubeconfig".to_owned());
         assert_eq!(actions(plan, &observed), [""; 0]);
         let message = refusals(plan, &observed);
-        assert!(
-            message[0].contains("one on m1, and another on m2"),
-            "{message:?}"
-        );
+        assert_contains(&message[0], "one on m1, and another on m2");
     }
 }
 
@@ -148,22 +138,15 @@ fn regent_does_not_guess_between_two_clusters() {
 #[test]
 fn no_kubeconfig_is_fetched_from_a_possibly_foreign_node() {
     let plan = plan_with_etcd(3, 2, 1);
-    let mut observed = after_up(&plan);
-    observed.run = Default::default();
+    let mut observed = at_rest(&plan);
     (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
     observed.api = Api::Silent("no kubeconfig".to_owned());
-    silence(&mut observed, "m2");
-    observed.run.given_up.insert(name("m2"));
+    fail_to_start(&mut observed, "m2");
     assert_eq!(actions(&plan, &observed), ["kubeconfig m1"]);
     for node in ["m1", "w1"] {
-        change(&mut observed, node, |guest| {
-            guest.ca = Some("another".to_owned());
-        });
+        set_ca(&mut observed, node, "another");
     }
     assert_eq!(actions(&plan, &observed), [""; 0]);
     let message = refusals(&plan, &observed);
-    assert!(
-        message[0].contains("on m1 may differ from the one on m2"),
-        "{message:?}"
-    );
+    assert_contains(&message[0], "on m1 may differ from the one on m2");
 }

@@ -3,10 +3,11 @@
 use regent_clients::etcd::Member;
 use regent_infra::provider::DomainState;
 
+use crate::fixture::{api, assert_contains};
 use crate::observe::state::{Api, Kubeconfig, ObservedState};
 use crate::planner::fixture::{
-    actions, all_actions, blank, change, cluster, delete_node, forget_member, name, no_quorum,
-    planned, refusals, silence,
+    actions, all_actions, blank, change, cluster, delete_node, fail_to_start, forget_member, name,
+    no_quorum, planned, refusals, remove_file,
 };
 use crate::planner::{Action, Next, next, preview, steps};
 
@@ -57,17 +58,13 @@ fn case_mark() {
     );
     let (plan, mut observed) = cluster(1, 0);
     observed.checks.clear();
-    match &mut observed.api {
-        Api::Answers(seen) => seen.unfounded = vec!["Deployment kube-system/coredns".to_owned()],
-        Api::Silent(why) => panic!("{why}"),
-    }
+    api(&mut observed).unfounded = vec!["Deployment kube-system/coredns".to_owned()];
     assert_eq!(all_actions(&plan, &observed), ["init m1", "settle"]);
     // A kubeadm from a killed `up` waits for the API behind a load balancer that does not have the CA yet.
     let (plan, mut observed) = cluster(1, 0);
     change(&mut observed, "m1", |guest| guest.kubeadm.busy = true);
     change(&mut observed, "lb1", |guest| guest.balancing = None);
-    let actions = next(&plan, None, &observed).actions;
-    let named: Vec<_> = actions.iter().map(ToString::to_string).collect();
+    let named = actions(&plan, &observed);
     assert_eq!(named, ["await kubeadm m1", "load balancer lb1"]);
     // Killed after the CA was created. The connectivity check uses the load balancer's port, so the load balancer
     // waits.
@@ -109,9 +106,7 @@ fn case_mark_2() {
     assert_eq!(actions(&plan, &observed), ["start m2"]);
     // m2 answers, and its kubelet has no kubeconfig yet. That is regenerated, and nothing is removed.
     let (_, mut observed) = cluster(2, 0);
-    change(&mut observed, "m2", |guest| {
-        guest.kubeadm.files.remove("kubelet.conf");
-    });
+    remove_file(&mut observed, "m2", "kubelet.conf");
     observed.etcd.statuses.remove(&name("m2"));
     no_quorum(&mut observed);
     assert_eq!(
@@ -166,10 +161,7 @@ fn a_lost_node_cannot_come_back_with_its_data() {
     assert_eq!(actions(&plan, &observed), ["set aside m2", "set aside m3"]);
     observed.run.lost.remove(&name("m3"));
     let message = refusals(&plan, &observed);
-    assert!(
-        message[0].contains("--accept-data-loss m2,m3"),
-        "{message:?}"
-    );
+    assert_contains(&message[0], "--accept-data-loss m2,m3");
     // One node is already blank.
     let (plan, mut observed) = lost();
     blank(&mut observed, "m2");
@@ -268,10 +260,7 @@ fn a_recorded_cluster_is_not_initialised_again() {
     assert_ne!(next(&plan, None, &observed).actions, []);
     observed.domains.insert(name("m2"), DomainState::Running);
     let elsewhere = message(&observed);
-    assert!(
-        elsewhere.contains("m2 may have the cluster's data"),
-        "{elsewhere}"
-    );
+    assert_contains(&elsewhere, "m2 may have the cluster's data");
 }
 
 /// etcd is down, and an action failed on the only node. Reporting its data as lost would suggest `regent down`, which
@@ -293,8 +282,7 @@ fn data_on_a_failed_node_is_not_reported_lost() {
 fn a_member_is_removed_only_if_the_quorum_survives() {
     let (plan, mut observed) = cluster(3, 0);
     blank(&mut observed, "m2");
-    silence(&mut observed, "m3");
-    observed.run.given_up.insert(name("m3"));
+    fail_to_start(&mut observed, "m3");
     observed.run.waited = true;
     // Two of three do not answer.
     no_quorum(&mut observed);
@@ -343,15 +331,11 @@ fn a_node_joined_by_the_owner_keeps_its_member() {
     let (mut plan, mut observed) = cluster(3, 0);
     plan.nodes[1].adopted = true;
     observed.checks.clear();
-    match &mut observed.api {
-        Api::Answers(api) => {
-            let mut node = api.nodes[0].clone();
-            node.name = "server4".to_owned();
-            node.address = Some("192.0.2.4".to_owned());
-            api.nodes.push(node);
-        }
-        Api::Silent(why) => panic!("{why}"),
-    }
+    let api = api(&mut observed);
+    let mut node = api.nodes[0].clone();
+    node.name = "server4".to_owned();
+    node.address = Some("192.0.2.4".to_owned());
+    api.nodes.push(node);
     let mut joined = |name: &str, at: u8| {
         let members = observed.etcd.members.as_mut().unwrap();
         members.truncate(3);
@@ -378,8 +362,7 @@ fn a_node_joined_by_the_owner_keeps_its_member() {
 #[test]
 fn a_stuck_learner_is_removed_before_a_join() {
     let (plan, mut observed) = cluster(3, 0);
-    silence(&mut observed, "m2");
-    observed.run.given_up.insert(name("m2"));
+    fail_to_start(&mut observed, "m2");
     let members = observed.etcd.members.as_mut().unwrap();
     members[1].learner = true;
     assert_eq!(next(&plan, None, &observed).actions, []);

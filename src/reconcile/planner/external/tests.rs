@@ -1,20 +1,14 @@
 use jiff::{SignedDuration, Timestamp};
 use regent_model::config::{ClusterSpec, Driver};
-use regent_model::plan::Plan;
 use regent_model::plan::derive;
 
+use crate::fixture::assert_contains;
 use crate::observe::state::ObservedState;
 use crate::planner::fixture::{
-    actions, all_actions, assert_snapshot, blank, change, delete_node, plan_with_etcd, refusals,
+    actions, all_actions, assert_snapshot, blank, change, delete_node, healthy, plan_with_etcd,
+    refusals,
 };
-use crate::planner::{Next, after_up, next, preview};
-
-fn healthy(plan: &Plan) -> ObservedState {
-    let mut observed = after_up(plan);
-    observed.run = Default::default();
-    assert_eq!(next(plan, None, &observed), Next::default());
-    observed
-}
+use crate::planner::preview;
 
 #[test]
 fn etcd_comes_first_one_by_one() {
@@ -72,10 +66,7 @@ fn an_existing_etcd_is_only_observed() {
     assert_eq!(actions(&plan("1"), &observed), ["await etcd"]);
     observed.run.waited = true;
     let result = refusals(&plan("1"), &observed);
-    assert!(
-        result[0].contains("regent does not manage an existing etcd"),
-        "{result:?}"
-    );
+    assert_contains(&result[0], "regent does not manage an existing etcd");
 }
 
 /// API servers get their etcd client certificate from the etcd nodes, so those renew first, whether it has expired or

@@ -3,9 +3,13 @@ use regent_model::plan::Plan;
 
 use super::*;
 use crate::fingerprint;
+use crate::fixture::{api, assert_contains, guest, strings};
 use crate::observe::state::{Api, Inside, ObservedState};
-use crate::planner::fixture::{blank, change, cluster, name, no_quorum, plan_with, planned};
-use crate::planner::{after_up, next, preview};
+use crate::planner::fixture::{
+    at_rest, blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with,
+    planned,
+};
+use crate::planner::{next, preview};
 
 /// The rounds that shrink a cluster from three control-plane nodes and two workers to two and one.
 fn all_actions(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
@@ -14,28 +18,18 @@ fn all_actions(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
     change(&mut observed);
     let wanted = planned(2, 1);
     let rounds = preview(&wanted, Some(&recorded), &observed);
-    let round = |actions: &Vec<Action>| {
-        let words: Vec<_> = actions.iter().map(ToString::to_string).collect();
-        words.join(", ")
-    };
-    rounds.iter().map(round).collect()
+    rounds.iter().map(|it| strings(it).join(", ")).collect()
 }
 
 fn known<'a>(observed: &'a mut ObservedState, node: &str) -> &'a mut NodeStatus {
-    let Api::Answers(api) = &mut observed.api else {
-        panic!("no API")
-    };
-    let mut nodes = api.nodes.iter_mut();
+    let mut nodes = api(observed).nodes.iter_mut();
     nodes.find(|known| known.name == node).unwrap()
 }
 
 /// Gives every node its planned files.
 fn configured(observed: &mut ObservedState, wanted: &Plan) {
     for node in &wanted.nodes {
-        let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&node.name) else {
-            panic!("{}", node.name)
-        };
-        guest.configured = Some(fingerprint::of_node(node));
+        guest(observed, node.name.as_str()).configured = Some(fingerprint::of_node(node));
     }
 }
 
@@ -77,10 +71,7 @@ fn out_of_the_load_balancer_first() {
     observed.checks.clear();
     let wanted = planned(2, 0);
     configured(&mut observed, &wanted);
-    let Some(Inside::Answers(balancer)) = observed.nodes.get_mut(&name("lb1")) else {
-        panic!("lb1")
-    };
-    balancer.balancing = None;
+    guest(&mut observed, "lb1").balancing = None;
     let result = next(&wanted, Some(&recorded), &observed);
     assert_eq!(result.actions, [Action::Balance(name("lb1"))]);
 }
@@ -111,8 +102,7 @@ fn the_old_endpoint_node_stays_while_a_client_uses_it() {
     let mut wanted = plan_with(|_| {});
     wanted.nodes.retain(|node| node.name != name("m1"));
     for failed in [None, Some("w1")] {
-        let mut observed = after_up(&recorded);
-        observed.run = Default::default();
+        let mut observed = at_rest(&recorded);
         observed.run.given_up.extend(failed.map(name));
         let sequence = preview(&wanted, Some(&recorded), &observed).concat();
         assert!(sequence.contains(&Action::Endpoint), "{sequence:?}");
@@ -133,13 +123,9 @@ fn the_old_endpoint_node_stays_while_the_name_resolves_to_it() {
     let mut wanted = named(Endpoint::LoadBalancer);
     wanted.nodes.retain(|node| node.name != name("m1"));
     for astray in [false, true] {
-        let mut observed = after_up(&recorded);
-        observed.run = Default::default();
+        let mut observed = at_rest(&recorded);
         let place = [wanted.network.endpoint, recorded.network.endpoint][usize::from(astray)];
-        let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&name("w1")) else {
-            panic!("w1")
-        };
-        guest.place = Some(place);
+        guest(&mut observed, "w1").place = Some(place);
         let sequence = preview(&wanted, Some(&recorded), &observed).concat();
         let goes = sequence.contains(&Action::Remove(name("m1")));
         assert_eq!(goes, !astray, "{sequence:?}");
@@ -163,14 +149,8 @@ fn the_last_copy_is_not_removed() {
     let wanted = planned(1, 0);
     configured(&mut observed, &wanted);
     blank(&mut observed, "m1");
-    let m1 = wanted.control_plane().next().unwrap();
-    let peer = regent_clients::etcd::peer_url(m1.address);
-    let members = observed.etcd.members.as_mut().unwrap();
-    members.retain(|member| member.peer != peer);
-    let Api::Answers(api) = &mut observed.api else {
-        panic!("no API")
-    };
-    api.nodes.retain(|known| known.name != "m1");
+    forget_member(&mut observed, &wanted, "m1");
+    delete_node(&mut observed, "m1");
     let unasked = ObservedState {
         // No remaining node has a client certificate for etcd, or the leaving nodes are off.
         etcd: Default::default(),
@@ -180,10 +160,7 @@ fn the_last_copy_is_not_removed() {
         let result = next(&wanted, Some(&recorded), observed);
         assert_eq!(result.actions, []);
         let refusal = result.refusals[0].to_string();
-        assert!(
-            refusal.contains("m2, m3, no longer in cluster.yaml"),
-            "{refusal}"
-        );
+        assert_contains(&refusal, "m2, m3, no longer in cluster.yaml");
     }
 }
 

@@ -1,4 +1,5 @@
-use crate::planner::fixture::{actions, blank, cluster, name, no_quorum, refusals, silence};
+use crate::fixture::assert_contains;
+use crate::planner::fixture::{actions, blank, cluster, fail_to_start, name, no_quorum, refusals};
 use crate::planner::{Action, preview};
 
 /// Three of five members are lost. One survivor reports its progress late, or its node does not answer at all.
@@ -15,8 +16,7 @@ fn recovery_waits_for_a_member_that_may_have_newer_data() {
         let mut observed = observed.clone();
         observed.etcd.statuses.remove(&name("m2"));
         if dark {
-            silence(&mut observed, "m2");
-            observed.run.given_up.insert(name("m2"));
+            fail_to_start(&mut observed, "m2");
         }
         assert_eq!(actions(&plan, &observed), ["await etcd"]);
         observed.run.waited = true;
@@ -54,8 +54,7 @@ fn the_survivor_recovers_although_no_member_answers() {
     assert!(foreseen.contains(&revive), "{foreseen:?}");
     // An unreachable node could come back with its data.
     observed.run.waited = true;
-    silence(&mut observed, "m2");
-    observed.run.given_up.insert(name("m2"));
+    fail_to_start(&mut observed, "m2");
     assert_eq!(actions(&plan, &observed), ["set aside m2"]);
 }
 
@@ -69,14 +68,8 @@ fn the_user_chooses_between_two_silent_survivors() {
     observed.run.waited = true;
     observed.run.lost.insert(name("m3"));
     let message = refusals(&plan, &observed);
-    assert!(
-        message[0].contains("to compare the data on m1, m2"),
-        "{message:?}"
-    );
-    assert!(
-        message[0].contains("--accept-data-loss m2,m3"),
-        "{message:?}"
-    );
+    assert_contains(&message[0], "to compare the data on m1, m2");
+    assert_contains(&message[0], "--accept-data-loss m2,m3");
     observed.run.lost.insert(name("m1"));
     assert_eq!(actions(&plan, &observed), ["set aside m1"]);
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::ReconcileError;
 use crate::plan_tests::servers::{file, planned_after};
-use crate::planner::fixture::{change, name};
+use crate::planner::fixture::{change, name, set_ca};
 use crate::planner::{after_up, next, preview};
 
 /// The plan for these servers, after the plan `now`. The server N is called sN.
@@ -74,9 +74,7 @@ fn a_container_node_is_converted_from_every_point() {
 fn what_the_owner_did_with_plain_kubeadm_stays() {
     let plan = three();
     let mut observed = after_up(&plan);
-    change(&mut observed, "s4", |guest| {
-        guest.ca = Some("another".to_owned());
-    });
+    set_ca(&mut observed, "s4", "another");
     let refused = next(&plan, Some(&plan), &observed);
     assert_eq!(refused.actions, []);
     assert!(

@@ -44,11 +44,15 @@ impl Server {
         self.install("lent", version);
         let arguments = ["lent", "hashes"].map(|it| self.root.join(it));
         let script = os::SCRIPT.to_owned() + &STAGE.with(arguments) + &ACTIVATE.plain();
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-euc", &script]).current_dir(&self.root);
-        shell.env("OS_RELEASE", self.root.join("os-release"));
-        let output = shell.env("PATH", self.root.join("bin")).output().unwrap();
+        let output = self.run(&script);
         assert!(output.status.success(), "{output:?}");
+    }
+
+    fn run(&self, script: &str) -> std::process::Output {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-euc", script]).current_dir(&self.root);
+        shell.env("OS_RELEASE", self.root.join("os-release"));
+        shell.env("PATH", self.root.join("bin")).output().unwrap()
     }
 
     /// The versions of kubelet and of its kept original.
@@ -102,10 +106,7 @@ fn binaries_of_regents_own_packages_are_not_saved() {
         os::SCRIPT,
         STAGE.with(["lent", "recorded"])
     );
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-euc", &script]).current_dir(&server.root);
-    shell.env("OS_RELEASE", server.root.join("os-release"));
-    let output = shell.env("PATH", server.root.join("bin")).output().unwrap();
+    let output = server.run(&script);
     assert_eq!(output.stdout, b"claim kubectl\n", "{output:?}");
 }
 
