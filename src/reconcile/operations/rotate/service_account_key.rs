@@ -111,7 +111,7 @@ pub async fn rotate_service_account_key_with(
 
 /// Writes these keys to every node.
 async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(), ReconcileError> {
-    let (private, public) = signing::files(keys).map_err(ReconcileError::Mismatch)?;
+    let (private, public) = signing::files(keys)?;
     let files = [(PRIVATE, private), (PUBLIC, public)];
     let files = files.map(|(file, text)| {
         key_or_certificate(site.plan.layout.pki(file).into(), text.into_bytes())
@@ -186,7 +186,7 @@ async fn needed_until(
 
 /// Reissues the non-expiring tokens in Secrets with this key.
 async fn reissue_secret_tokens(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
-    let id = key.id().map_err(ReconcileError::Mismatch)?;
+    let id = key.id()?;
     let api = connect_api(site).await?;
     let signed = wait::until(RESTART_TIMEOUT, PAUSE, async || {
         match api.renew_tokens_of_secrets(&id).await {

@@ -9,6 +9,8 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use crate::ReconcileError;
+
 /// The line above each key, which PEM parsers ignore. kubeadm's original key has none.
 const NUMBER: &str = "regent: key ";
 
@@ -41,7 +43,7 @@ pub(super) fn keys(text: &str) -> Vec<SigningKey> {
 ///
 /// # Errors
 /// When a key is invalid.
-pub(super) fn files(keys: &[SigningKey]) -> Result<(String, String), String> {
+pub(super) fn files(keys: &[SigningKey]) -> Result<(String, String), ReconcileError> {
     let (mut private, mut public) = (String::new(), String::new());
     for key in keys {
         // Writing to a string cannot fail.
@@ -59,25 +61,19 @@ pub(super) fn files(keys: &[SigningKey]) -> Result<(String, String), String> {
 
 impl SigningKey {
     /// The key's ID in tokens (`kid`): the hash of its public key.
-    pub(super) fn id(&self) -> Result<String, String> {
+    pub(super) fn id(&self) -> Result<String, ReconcileError> {
         Ok(URL_SAFE_NO_PAD.encode(Sha256::of(&self.public()?).as_bytes()))
     }
 
     /// The public key (`SubjectPublicKeyInfo`, DER).
-    fn public(&self) -> Result<Vec<u8>, String> {
-        let none = |why: String| {
-            format!(
-                "the service account key key{} is invalid: {why}",
-                self.number
-            )
-        };
+    fn public(&self) -> Result<Vec<u8>, ReconcileError> {
+        let what = format!("the service account key key{}", self.number);
+        let invalid = |why: String| ReconcileError::Mismatch(format!("{what} is invalid: {why}"));
         let key = PrivateKeyDer::from_pem_slice(self.pem.as_bytes());
-        let key = key.map_err(|error| none(error.to_string()))?;
-        let key = any_supported_type(&key).map_err(|error| none(error.to_string()))?;
-        let public = key.public_key();
-        Ok(public
-            .ok_or_else(|| none("it has no public key".to_owned()))?
-            .to_vec())
+        let key = key.map_err(|error| invalid(error.to_string()))?;
+        let key = any_supported_type(&key).map_err(|error| invalid(error.to_string()))?;
+        let public = key.public_key().map(|public| public.to_vec());
+        public.ok_or_else(|| invalid("it has no public key".to_owned()))
     }
 }
 
@@ -99,7 +95,7 @@ mod tests {
         assert_eq!(public, halves.replace("\r\n", "\n"));
         let numbers = |text: &str| Vec::from_iter(keys(text).iter().map(|key| key.number));
         assert_eq!(numbers(&private), [2, 1]);
-        assert_eq!(keys(&private)[1].id(), old.id());
+        assert_eq!(keys(&private)[1].id().unwrap(), old.id().unwrap());
         // As kubeadm leaves it.
         assert_eq!(numbers(&old.pem), [1]);
         assert!(files(&keys(&private.replace("PRIVATE KEY", "RUBBISH"))).is_err());
