@@ -34,16 +34,16 @@ pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError>
     if !Capabilities::of(&site.plan).existing_servers {
         states = Some(domains(site).await?);
     }
-    let asked = site.plan.nodes.iter().map(async |node| {
+    let probes = site.plan.nodes.iter().map(async |node| {
         let is_off = |all: &Domains| all.get(&node.name) != Some(&DomainState::Running);
         if states.as_ref().is_some_and(is_off) {
             return Ok(Some(node.name.clone()));
         }
         let timeout = ObserveTimeouts::of(site).node;
-        let asked = session(site, &node.name)?.script("true").deadline(timeout);
-        Ok::<_, ReconcileError>(asked.run().await.is_err().then(|| node.name.clone()))
+        let probe = session(site, &node.name)?.script("true").deadline(timeout);
+        Ok::<_, ReconcileError>(probe.run().await.is_err().then(|| node.name.clone()))
     });
-    let silent = try_on_nodes(asked).await?;
+    let silent = try_on_nodes(probes).await?;
     Ok(silent.into_iter().flatten().collect())
 }
 
@@ -95,8 +95,8 @@ pub(super) async fn holds(
     name: &NodeName,
     script: impl Into<String>,
 ) -> Result<bool, ReconcileError> {
-    let asked = session(site, name)?.script(script).output().await?;
-    Ok(asked.status == 0)
+    let output = session(site, name)?.script(script).output().await?;
+    Ok(output.status == 0)
 }
 
 /// Reads keys and certificates from a node in one command, to copy them to other nodes.

@@ -196,12 +196,12 @@ pub(super) async fn find(site: &Site, node: &NodePlan, nodes: &[Value]) -> Vec<(
     let plan = site.lab.record().plan.unwrap_or_else(|| site.plan.clone());
     let mut all = candidates(&plan, node, nodes, site.plan.kubernetes);
     all.truncate(CANDIDATES);
-    let asked = all.into_iter().map(async |peer| {
+    let probes = all.into_iter().map(async |peer| {
         let script = script_file!("scripts/check-peer.sh").plain();
         let output = try_script(site, &peer.name, &script).await?;
         Some((peer, Facts::parse(&output)))
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// A server on which scripts run as root.

@@ -261,7 +261,7 @@ pub(super) async fn require_with(
         at_least = start(site, &report.stopped).await.then_some(RECOVERY);
     }
     let began = Instant::now();
-    let mut told = None;
+    let mut reported = None;
     while others.is_empty() && !report.is_final() && !report.is_clear() {
         let waits = report.obstacles.iter().filter_map(|it| it.wait);
         let limit = waits.min().max(at_least).unwrap_or_default();
@@ -269,8 +269,8 @@ pub(super) async fn require_with(
             break;
         }
         let first = report.obstacles.first().map(|it| it.refusal.seen.clone());
-        if let Some(what) = first.filter(|what| told.as_ref() != Some(what)) {
-            told = Some(what.clone());
+        if let Some(what) = first.filter(|what| reported.as_ref() != Some(what)) {
+            reported = Some(what.clone());
             let subject = "waiting".to_owned();
             site.events.emit(Event::Observed { subject, what });
         }

@@ -110,11 +110,11 @@ async fn member_with_ca(
         };
         let print_ca = script_file!("../scripts/print-ca-if-idle.sh").with([site.plan.layout.ca()]);
         let script = format!("{}{data}\n{print_ca}", require_kubeadm_files(node));
-        let asked = session(site, &node.name)?
+        let command = session(site, &node.name)?
             .script(script)
             .deadline(ASK)
             .output();
-        match asked.await {
+        match command.await {
             Ok(output) if output.status == 0 && !is_foreign(trusted.as_deref(), &output.stdout) => {
                 return Ok((node.name.clone(), output.stdout));
             }

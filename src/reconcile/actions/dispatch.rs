@@ -282,9 +282,9 @@ impl<'a> Reconciler<'a> {
             Action::Repoint(node) => endpoint::repoint(site, node).await,
             Action::Endpoint => endpoint::announce(site, &connect_api(site).await?).await,
             Action::Configuration => {
-                let told = KubeadmSettings::of(&site.plan)?;
+                let settings = KubeadmSettings::of(&site.plan)?;
                 let kubernetes = connect_api(site).await?;
-                Ok(retry(|| kubernetes.tell(&told, &site.plan)).await?)
+                Ok(retry(|| kubernetes.tell(&settings, &site.plan)).await?)
             }
             Action::Upgrade(node) => {
                 let kubernetes = connect_api(site).await?;

@@ -36,10 +36,10 @@ pub(crate) async fn check_reaches_endpoint(
     if site.plan.endpoint == Endpoint::None {
         return Ok(());
     }
-    let asked = site.plan.adopted();
-    let asked = asked
+    let nodes = site.plan.adopted();
+    let nodes = nodes
         .filter(|node| node.name == repointed.name || repointed.role == NodeRole::ControlPlane);
-    let output = on_nodes(asked.map(async |node| match obstacles(site, node).await {
+    let output = on_nodes(nodes.map(async |node| match obstacles(site, node).await {
         Err(_) if node.name != repointed.name => Ok(Vec::new()),
         output => output,
     }));
@@ -128,8 +128,8 @@ pub(crate) async fn check_not_needed(site: &Site, name: &NodeName) -> Result<(),
 
 /// Whether the node is down. Fails if SSH does not work although its API server is ready.
 async fn is_dead(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
-    let asked = session(site, &node.name)?.script("true").deadline(ASK);
-    match asked.run().await {
+    let command = session(site, &node.name)?.script("true").deadline(ASK);
+    match command.run().await {
         Err(error) if api_server(site, node).await?.ready().await => Err(error.into()),
         output => Ok(output.is_err()),
     }
@@ -144,10 +144,10 @@ async fn holds_virtual_ip(site: &Site, node: &NodePlan) -> Result<Option<Refusal
         return Ok(None);
     }
     let has = session(site, &node.name)?.script(format!("ip -o -4 address show to {endpoint}"));
-    let seen = format!(
+    let problem = format!(
         "it holds the control plane endpoint's address {endpoint}, probably through kube-vip or keepalived, which regent has not set up on any other node"
     );
-    let refusal = cannot_remove(node, seen, "move that address to another machine");
+    let refusal = cannot_remove(node, problem, "move that address to another machine");
     Ok((!has.run().await?.is_empty()).then_some(refusal))
 }
 
@@ -160,21 +160,21 @@ async fn pinned_clients(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, Re
     let other = control_plane::member(site).await?;
     let list = script_file!("../scripts/list-pinned-api-clients.sh")
         .with([address.to_string(), name.to_string()]);
-    let told = session(site, &other)?.script(list);
-    let mend = format!(
+    let command = session(site, &other)?.script(list);
+    let fix = format!(
         "point KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT in those pods at {}",
         site.plan.called_endpoint()
     );
     let refusal = |program| {
-        let seen = format!("{program} on {other} uses only this node's API server");
-        cannot_remove(node, seen, &mend)
+        let problem = format!("{program} on {other} uses only this node's API server");
+        cannot_remove(node, problem, &fix)
     };
-    Ok(told.run().await?.lines().map(refusal).collect())
+    Ok(command.run().await?.lines().map(refusal).collect())
 }
 
-fn cannot_remove(node: &NodePlan, seen: String, mend: &str) -> Refusal {
-    let fix = format!("the node was not removed: {mend}, then run `regent up` to resume");
-    Refusal::on(&node.name, seen, fix)
+fn cannot_remove(node: &NodePlan, problem: String, fix: &str) -> Refusal {
+    let fix = format!("the node was not removed: {fix}, then run `regent up` to resume");
+    Refusal::on(&node.name, problem, fix)
 }
 
 #[cfg(test)]

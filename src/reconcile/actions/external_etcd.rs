@@ -108,10 +108,10 @@ async fn add_learner(
 
 /// The client address of another member that accepts membership changes.
 async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
-    let seen = observe_etcd(site, &[node]).await;
+    let etcd = observe_etcd(site, &[node]).await;
     let mut others = site.plan.etcd_nodes().filter(|other| other.name != *node);
-    let other = others.find(|other| seen.takes_changes(&other.name));
-    let other = other.filter(|_| seen.quorum);
+    let other = others.find(|other| etcd.takes_changes(&other.name));
+    let other = other.filter(|_| etcd.quorum);
     let other = other.ok_or_else(|| "no other member answers with a quorum".to_owned())?;
     Ok(etcd::client_address(other.address))
 }

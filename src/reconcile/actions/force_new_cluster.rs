@@ -143,7 +143,7 @@ pub async fn preview_restore(
 /// The reason not to restore, if any: etcd has a quorum, or a backup cannot be used with this etcd.
 async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     let external = site.plan.control_plane().any(|node| node.external_etcd);
-    let (seen, mend) = if observe_etcd(site, &[]).await.quorum {
+    let (problem, fix) = if observe_etcd(site, &[]).await.quorum {
         (
             "etcd has a quorum and every acknowledged write, so there is nothing to restore",
             "run `regent up` to repair the cluster",
@@ -156,7 +156,7 @@ async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     } else {
         return None;
     };
-    Some(Refusal::of_cluster(seen, mend))
+    Some(Refusal::of_cluster(problem, fix))
 }
 
 /// curl's exit statuses for a member that is not ready: connection refused, an HTTP error, a timeout, or (the last
@@ -166,11 +166,11 @@ const NOT_READY: [u32; 6] = [7, 22, 28, 52, 55, 56];
 /// Queries a member's `/readyz` on its own node. Returns why it has, or may have, a quorum; a query that cannot be made
 /// proves nothing. None for an unreachable node, which the user has asked to give up.
 async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
-    let asked = session(site, node)
+    let command = session(site, node)
         .ok()?
         .script(etcd::ask_on_node("/readyz"));
     let timeout = ObserveTimeouts::of(site).node;
-    let output = asked.deadline(timeout).output().await.ok()?;
+    let output = command.deadline(timeout).output().await.ok()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     match output.status {
         0 => Some(format!(
@@ -187,15 +187,15 @@ async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
 /// Observes etcd before any data is given up. Even if no member answers regent, there may be a quorum for which regent
 /// has no valid certificate.
 async fn observe_before_giving_up(site: &Site, node: &NodeName) -> Result<Etcd, ReconcileError> {
-    let seen = observe_etcd(site, &[]).await;
-    if seen.members.is_some() {
-        return Ok(seen);
+    let etcd = observe_etcd(site, &[]).await;
+    if etcd.members.is_some() {
+        return Ok(etcd);
     }
     let members = site.plan.etcd_nodes();
-    let asked = members.map(|other| sign_of_quorum(site, &other.name));
-    match join_all(asked).await.into_iter().flatten().next() {
+    let signs = members.map(|other| sign_of_quorum(site, &other.name));
+    match join_all(signs).await.into_iter().flatten().next() {
         Some(sign) => Err(kept(node, sign)),
-        None => Ok(seen),
+        None => Ok(etcd),
     }
 }
 
@@ -209,11 +209,11 @@ pub(crate) async fn set_aside(
     lost: &BTreeSet<NodeName>,
     backup: bool,
 ) -> Result<(), ReconcileError> {
-    let seen = observe_before_giving_up(site, node).await?;
-    if seen.progress(node).is_some() {
+    let etcd = observe_before_giving_up(site, node).await?;
+    if etcd.progress(node).is_some() {
         return Err(kept(node, "its etcd member answers"));
     }
-    if seen.members.is_none() && !backup {
+    if etcd.members.is_none() && !backup {
         let others = site.plan.etcd_nodes().map(|other| &other.name);
         let mut others = others.filter(|other| *other != node && !lost.contains(*other));
         let left = match others.next() {
@@ -225,10 +225,10 @@ pub(crate) async fn set_aside(
             return Err(kept(node, why));
         }
     }
-    let member = seen.member(planned(site, node)?);
+    let member = etcd.member(planned(site, node)?);
     if let Some(Err(why)) = member
-        .filter(|_| seen.quorum)
-        .map(|member| seen.can_lose(member))
+        .filter(|_| etcd.quorum)
+        .map(|member| etcd.can_lose(member))
     {
         return Err(kept(node, why));
     }
@@ -267,19 +267,19 @@ pub(crate) async fn force_new_cluster(
     site: &Site,
     node: &NodeName,
 ) -> Result<Survivor, ReconcileError> {
-    let seen = observe_before_giving_up(site, node).await?;
-    if seen.quorum {
+    let etcd = observe_before_giving_up(site, node).await?;
+    if etcd.quorum {
         return Err(kept(node, "etcd has a quorum again"));
     }
-    let own = seen.progress(node);
-    let mut others = seen.statuses.keys();
-    if let Some(other) = others.find(|other| seen.progress(other) > own) {
+    let own = etcd.progress(node);
+    let mut others = etcd.statuses.keys();
+    if let Some(other) = others.find(|other| etcd.progress(other) > own) {
         return Err(kept(
             node,
             format!("the etcd member on {other} has newer data"),
         ));
     }
-    let status = seen.statuses.get(node);
+    let status = etcd.statuses.get(node);
     // A member that started after the quorum was lost does not answer.
     let revision = match status {
         Some(status) => Some(status.revision),
@@ -322,12 +322,12 @@ mod tests {
         let (first, later) = (Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH + 1.hour());
         let restored = |at: Timestamp, revision: u64| revision + revision_bump(at, revision);
         let written = 3600 * 1000;
-        let seen = restored(first, 70_000_000) + written;
-        assert!(restored(later, 70_000_000) > seen);
-        assert!(restored(later, 7) > seen);
+        let newest = restored(first, 70_000_000) + written;
+        assert!(restored(later, 70_000_000) > newest);
+        assert!(restored(later, 7) > newest);
         // A backup of the restored cluster.
-        assert!(restored(later, seen) > seen);
+        assert!(restored(later, newest) > newest);
         // The earlier restore used a clock that was ahead.
-        assert!(restored(first, seen) > seen);
+        assert!(restored(first, newest) > newest);
     }
 }

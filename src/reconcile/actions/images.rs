@@ -30,12 +30,14 @@ const REASON: usize = 400;
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let timeouts = ObserveTimeouts::of(site);
     let (session, node) = (session(site, name)?, planned(site, name)?);
-    let seen = look::at(session, node, &site.plan, timeouts).await;
+    let guest = look::at(session, node, &site.plan, timeouts).await;
     let addons = site.plan.addon_archives(node);
     let mut overwritten = BTreeSet::new();
     for archive in site.plan.images.iter().chain(addons) {
         // If two archives have an image of the same name, the later one counts, as on a new node.
-        let is_current = seen.as_ref().is_ok_and(|observed| observed.loaded(archive));
+        let is_current = guest
+            .as_ref()
+            .is_ok_and(|observed| observed.loaded(archive));
         if !is_current || !archive.names.is_disjoint(&overwritten) {
             import(site, name, archive).await?;
             overwritten.extend(archive.names.iter().cloned());

@@ -45,8 +45,8 @@ const HAPROXY_TIMEOUT: Duration = Duration::from_secs(10);
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {
     let socket = Balancer::of(&known(site, node)?).socket;
     let show = format!("echo show stat -1 4 -1 | socat -t5 - UNIX-CONNECT:{socket}");
-    let asked = session(site, node)?.script(show);
-    Ok(asked.deadline(HAPROXY_TIMEOUT).run().await?)
+    let command = session(site, node)?.script(show);
+    Ok(command.deadline(HAPROXY_TIMEOUT).run().await?)
 }
 
 /// Returns the API servers that pass the health checks of the load balancer on `node`.
@@ -147,8 +147,8 @@ pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), Reconc
         let balancer = Balancer::of(&node);
         let units = [balancer.keepalived, balancer.haproxy];
         let stop = script_file!("../scripts/stop-load-balancer.sh").with(units);
-        let asked = session(site, name)?.script(stop).deadline(HAPROXY_TIMEOUT);
-        let _ = asked.run().await;
+        let command = session(site, name)?.script(stop).deadline(HAPROXY_TIMEOUT);
+        let _ = command.run().await;
     }
     Ok(())
 }

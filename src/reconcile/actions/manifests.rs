@@ -256,8 +256,9 @@ fn is_transient(message: &str, created: &BTreeSet<String>) -> bool {
 mod tests {
     use super::*;
 
+    /// CRD
     #[test]
-    fn case_crd() {
+    fn only_errors_that_may_pass_are_retried() {
         let later = "apiVersion: v1\nkind: Namespace\nmetadata: {name: later}\n";
         let created = namespaces(&[("2.yaml".to_owned(), format!("kind: X\n---\n{later}"))]);
         let no_kind = "error: resource mapping not found for name: \"a\" namespace: \"\" from \"1.yaml\": no matches for kind \"Widget\" in version \"example.com/v1\"\nensure CRDs are installed first";

@@ -45,16 +45,16 @@ pub(crate) async fn remove_etcd_member(
     }
     let began = Instant::now();
     loop {
-        let seen = observe_etcd(site, &[]).await;
-        let Some(members) = seen.members.as_ref().filter(|_| seen.quorum) else {
+        let etcd = observe_etcd(site, &[]).await;
+        let Some(members) = etcd.members.as_ref().filter(|_| etcd.quorum) else {
             return Err(kept(node, "etcd has no quorum now"));
         };
         let Some(member) = members.iter().find(|member| member.peer == peer) else {
             return Ok(());
         };
-        seen.can_lose(member).map_err(|why| kept(node, why))?;
+        etcd.can_lose(member).map_err(|why| kept(node, why))?;
         if let Some(going) = going.filter(|_| node_time::since(began) < stream::JAM_TIMEOUT)
-            && stream::is_jammed(site, &seen, going).await
+            && stream::is_jammed(site, &etcd, going).await
         {
             node_time::sleep(Duration::from_millis(200)).await;
             continue;
@@ -62,11 +62,11 @@ pub(crate) async fn remove_etcd_member(
         // The request goes to another member, because the removed one exits.
         let mut others = site.plan.etcd_nodes();
         let other = others.find(|other| {
-            etcd::peer_url(other.address) != *peer && seen.takes_changes(&other.name)
+            etcd::peer_url(other.address) != *peer && etcd.takes_changes(&other.name)
         });
         let other = other.ok_or_else(|| kept(node, "no other member answers"))?;
         let client = client(site, ObserveTimeouts::of(site).api).await?;
-        if let (true, Some(going), Some(to)) = (seen.leads(member), going, seen.member(other)) {
+        if let (true, Some(going), Some(to)) = (etcd.leads(member), going, etcd.member(other)) {
             // If this fails, the others elect a leader a second after the removal.
             let at = etcd::client_address(going.address);
             let _ = client.move_leader(at, to.id).await;
@@ -154,16 +154,16 @@ async fn check_etcd_does_not_need(
     if site.plan.node(node).is_some() {
         return Err(kept(node, "it is still in cluster.yaml"));
     }
-    let seen = observe_etcd(site, &[]).await;
-    match (&seen.members, kubernetes) {
-        (Some(_), _) if !seen.quorum => return Err(kept(node, "etcd has no quorum now")),
+    let etcd = observe_etcd(site, &[]).await;
+    match (&etcd.members, kubernetes) {
+        (Some(_), _) if !etcd.quorum => return Err(kept(node, "etcd has no quorum now")),
         (Some(members), _) if members.iter().any(|member| member.name == node.as_str()) => {
             return Err(kept(node, "it is still an etcd member"));
         }
         (None, Some(_)) => return Err(kept(node, "etcd does not answer")),
         _ => {}
     }
-    Ok(seen)
+    Ok(etcd)
 }
 
 /// Removes a node that is no longer planned, with its disk, once it has left etcd and the API.
@@ -172,7 +172,7 @@ pub(crate) async fn remove(
     kubernetes: Option<&Kubernetes>,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let seen = check_etcd_does_not_need(site, kubernetes, node).await?;
+    let etcd = check_etcd_does_not_need(site, kubernetes, node).await?;
     let was = known(site, node).ok();
     if let Some(plan) = &was
         && adopted::is_elsewhere(site, plan).await?
@@ -190,7 +190,7 @@ pub(crate) async fn remove(
         .filter(|plan| plan.kind().is_installed_by_regent());
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
         let timeouts = ObserveTimeouts::of(site);
-        let look = etcd_data::check_superseded(site, node, &seen);
+        let look = etcd_data::check_superseded(site, node, &etcd);
         match timeouts.heard(plan.address, DISK_READ_TIMEOUT, look).await {
             Some(Err(kept @ ReconcileError::Kept { .. })) => return Err(kept),
             Some(Err(error @ ReconcileError::Node(_))) if timeouts.lives(plan.address).await => {
@@ -308,11 +308,11 @@ pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> Result<(), Re
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
     let wait = Wait::new(limit, PAUSE);
     loop {
-        let seen = observe_etcd(site, &[]).await;
+        let etcd = observe_etcd(site, &[]).await;
         let mut nodes = nodes.iter().filter_map(|name| site.plan.node(name));
-        let answers = |node| seen.member(node).is_none_or(|member| seen.answers(member));
+        let answers = |node| etcd.member(node).is_none_or(|member| etcd.answers(member));
         // If the quorum is lost, every remaining member has reported its state by now.
-        let settled = seen.quorum || (seen.members.is_some() && !seen.can_agree());
+        let settled = etcd.quorum || (etcd.members.is_some() && !etcd.can_agree());
         if (settled && nodes.all(answers)) || !wait.again().await {
             return Ok(());
         }

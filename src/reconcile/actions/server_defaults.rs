@@ -150,8 +150,9 @@ imageGCHighThresholdPercent: 100
 imageMaximumGCAge: 0s
 ";
 
+    /// IMAGE-GC
     #[test]
-    fn case_image_gc_of_an_existing_cluster() {
+    fn an_existing_cluster_gets_image_garbage_collection() {
         let plan = planned(|_| {});
         let protected = without_lab_settings(&plan, RELEASED).unwrap();
         let others = "cpuManagerReconcilePeriod: 0s\nevictionPressureTransitionPeriod: 30s\nimageMaximumGCAge: 0s\n";

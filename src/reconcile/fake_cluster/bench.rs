@@ -416,7 +416,7 @@ impl Bench {
         let end = *self.commands.borrow() + commands;
         let mut given = self.commands.subscribe();
         tokio::select! {
-            told = regent => Some(told),
+            result = regent => Some(result),
             _ = given.wait_for(|given| *given >= end) => None,
         }
     }

@@ -29,11 +29,11 @@ impl Login {
         let mut shell = shell.stderr(Stdio::null()).spawn().unwrap();
         let numbers = Mutex::new(shell.stdin.take().unwrap());
         let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
-        let (told, ended) = watch::channel(BTreeMap::new());
+        let (sender, ended) = watch::channel(BTreeMap::new());
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 let (number, status) = line.split_once(' ').unwrap();
-                told.send_modify(|ended: &mut BTreeMap<usize, u32>| {
+                sender.send_modify(|ended: &mut BTreeMap<usize, u32>| {
                     ended.insert(number.parse().unwrap(), status.parse().unwrap());
                 });
             }
@@ -51,7 +51,7 @@ impl Login {
         static COMMANDS: AtomicUsize = AtomicUsize::new(0);
         let number = COMMANDS.fetch_add(1, Ordering::Relaxed);
         let file = self.files.join(number.to_string());
-        let [read, said, errors] = ["in", "out", "err"].map(|kind| file.with_extension(kind));
+        let [read, stdout, errors] = ["in", "out", "err"].map(|kind| file.with_extension(kind));
         let (script, input) = match (line, line.strip_prefix("sh -eu -c ")) {
             ("sh -eu", _) => (input, Vec::new()),
             // This gets a process of its own, because such a script may rely on its process ID.
@@ -68,19 +68,19 @@ impl Login {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap();
         let (seconds, rest) = (now.as_secs(), now.subsec_nanos());
-        let told = format!("{number} {seconds}.{rest:09} {plain}\n");
+        let request = format!("{number} {seconds}.{rest:09} {plain}\n");
         let mut numbers = self.numbers.lock().await;
-        numbers.write_all(told.as_bytes()).await.unwrap();
+        numbers.write_all(request.as_bytes()).await.unwrap();
         drop(numbers);
         let mut ended = self.ended.clone();
         let status = ended.wait_for(|ended| ended.contains_key(&number)).await;
         let status = status.unwrap()[&number];
         let output = Output {
             status,
-            stdout: fs::read(&said).unwrap(),
+            stdout: fs::read(&stdout).unwrap(),
             stderr: fs::read(&errors).unwrap(),
         };
-        for file in [file, read, said, errors] {
+        for file in [file, read, stdout, errors] {
             fs::remove_file(file).unwrap();
         }
         output

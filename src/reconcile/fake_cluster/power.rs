@@ -262,10 +262,10 @@ impl Anchor {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = String::new();
+        let mut output = String::new();
         let stdout = child.stdout.take().unwrap();
-        BufReader::new(stdout).read_line(&mut said).unwrap();
-        assert_eq!(said, "ready\n", "this test needs user namespaces");
+        BufReader::new(stdout).read_line(&mut output).unwrap();
+        assert_eq!(output, "ready\n", "this test needs user namespaces");
         Self(child)
     }
 }

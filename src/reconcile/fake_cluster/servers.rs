@@ -144,7 +144,7 @@ async fn answer(
     if matches!(component, Component::Balanced) {
         truth.traffic.requests.fetch_add(1, Ordering::Relaxed);
     }
-    let (code, said) = match component {
+    let (code, reply) = match component {
         Component::Etcd(node) => etcd(truth, node, uri.path(), &sent),
         // A load balancer without a backend closes the connection.
         Component::Balanced if !truth.ask_balanced() => {
@@ -160,10 +160,10 @@ async fn answer(
         Component::Balanced | Component::Api(_) => kubelets::answer(truth, uri.path(), &sent)
             .unwrap_or_else(|| api(truth, &method, uri.path(), uri.query().unwrap_or(""), sent)),
     };
-    let text = match &said {
+    let text = match &reply {
         Value::Null => "ok".to_owned(),
         Value::String(text) => text.clone(),
-        said => said.to_string(),
+        reply => reply.to_string(),
     };
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = code.try_into().unwrap();

@@ -63,10 +63,10 @@ async fn kill_when(moment: impl Future<Output = ()>, regent: impl Future<Output:
 
 async fn assert_healthy(bench: &Bench, after: &str) {
     bench.steps();
-    let told = bench.up().await;
+    let result = bench.up().await;
     assert!(
-        matches!(told, Ok(Outcome::Unchanged)),
-        "after {after}: {told:?}: {:?}",
+        matches!(result, Ok(Outcome::Unchanged)),
+        "after {after}: {result:?}: {:?}",
         bench.steps()
     );
 }
@@ -81,8 +81,9 @@ fn from_nothing_to_a_cluster() {
         assert_eq!(bench.truth.nodes().len(), 4);
         // kubelet used other API servers while joining, and must now use its own.
         let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
-        let asked = std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
-        assert!(asked.unwrap().contains(&format!("https://{m2}:6443")));
+        let kubeconfig =
+            std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
+        assert!(kubeconfig.unwrap().contains(&format!("https://{m2}:6443")));
         // An action that was chosen from an old observation does nothing to a node that has joined since.
         let w1 = || "w1".parse().unwrap();
         for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {
@@ -118,8 +119,8 @@ async fn killed_at(command: usize) -> bool {
     if bench.killed_at(command, bench.up()).await.is_some() {
         return false;
     }
-    let told = bench.up().await;
-    assert!(told.is_ok(), "killed at command {command}: {told:?}");
+    let result = bench.up().await;
+    assert!(result.is_ok(), "killed at command {command}: {result:?}");
     assert_healthy(&bench, &format!("a kill at command {command}")).await;
     true
 }

@@ -46,7 +46,7 @@ pub(super) struct Truth {
     pub(super) root: Utf8PathBuf,
     pub(super) running: Mutex<BTreeSet<NodeName>>,
     /// The number of requests to each component since it booted. Components that have long been running have no entry.
-    asked: Mutex<BTreeMap<String, usize>>,
+    requests: Mutex<BTreeMap<String, usize>>,
     /// Members that have restarted and not yet reached a quorum. They serve no client.
     unheard: Mutex<BTreeSet<NodeName>>,
     /// The API's patched objects, by path.
@@ -68,7 +68,7 @@ impl Truth {
             plan: plan.clone(),
             root,
             running: Mutex::default(),
-            asked: Mutex::default(),
+            requests: Mutex::default(),
             unheard: Mutex::default(),
             patched: Mutex::default(),
             evicted: Mutex::default(),
@@ -109,27 +109,27 @@ impl Truth {
     /// Records that a joined node has booted, so its components must start again.
     pub(super) fn booted(&self, node: &NodeName) {
         self.unheard.lock().unwrap().insert(node.clone());
-        let mut asked = self.asked.lock().unwrap();
+        let mut requests = self.requests.lock().unwrap();
         for what in [
             format!("etcd on {node}"),
             "api".to_owned(),
             "leases".to_owned(),
         ] {
-            asked.insert(what, 0);
+            requests.insert(what, 0);
         }
     }
 
     /// Counts a request, and returns whether it is answered.
     fn ask(&self, what: &str, unanswered: usize) -> bool {
-        if let Some(asked) = self.asked.lock().unwrap().get_mut(what) {
-            *asked += 1;
+        if let Some(count) = self.requests.lock().unwrap().get_mut(what) {
+            *count += 1;
         }
         self.is_back(what, unanswered)
     }
 
     fn is_back(&self, what: &str, unanswered: usize) -> bool {
-        let asked = self.asked.lock().unwrap();
-        asked.get(what).is_none_or(|asked| *asked > unanswered)
+        let requests = self.requests.lock().unwrap();
+        requests.get(what).is_none_or(|count| *count > unanswered)
     }
 
     pub(super) fn ask_etcd(&self, node: &NodeName) -> Option<Member> {

@@ -32,7 +32,7 @@ pub(super) async fn observe(
         .heard(site.plan.network.endpoint, timeouts.api, request)
         .await
     {
-        Some(Ok(seen)) => Api::Answers(Box::new(seen)),
+        Some(Ok(api)) => Api::Answers(Box::new(api)),
         // `kubeadm init` creates the admin's role binding.
         Some(Err(error)) if error.is_forbidden() && admin_lacks_permissions(kubernetes).await => {
             Api::Answers(Box::new(ApiObservation {
@@ -89,7 +89,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
     let (founded, of_nodes, of_pods, manifests) =
         futures::join!(kubernetes.founded(), of_nodes, of_pods, applied);
     let (founded, (ready, nodes, leases)) = (founded?, of_nodes?);
-    let mut seen = ApiObservation {
+    let mut api = ApiObservation {
         ready,
         nodes,
         unfounded: founded.missing,
@@ -100,8 +100,8 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
         manifests: manifests?,
         ..of_pods?
     };
-    super::owners_addons::allow_absent(site, kubernetes, &mut seen).await?;
-    Ok(seen)
+    super::owners_addons::allow_absent(site, kubernetes, &mut api).await?;
+    Ok(api)
 }
 
 /// The state of the lab's kubeconfig.

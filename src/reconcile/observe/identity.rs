@@ -68,11 +68,11 @@ pub(super) async fn identity(
         .collect();
     let external_etcd = nodes.iter().any(|node| node.role == NodeRole::Etcd);
     let trusted = kubernetes::trusted(&site.kubeconfig()).filter(|_| !external_etcd);
-    let asked = nodes
+    let requests = nodes
         .iter()
         .enumerate()
         .filter(|(_, node)| runs(&node.name));
-    let asked = asked.filter_map(|(at, node)| {
+    let requests = requests.filter_map(|(at, node)| {
         let session = site.nodes.get(&node.name)?;
         Some(Box::pin(async move { (at, fetch(session, node).await) }))
     });
@@ -81,8 +81,8 @@ pub(super) async fn identity(
         Some(_) => STAGGER,
         None => Duration::ZERO,
     };
-    let asked = staggered(asked.collect(), late);
-    let answers = collect_answers(asked, trusted.as_deref(), nodes.len(), time_limit);
+    let requests = staggered(requests.collect(), late);
+    let answers = collect_answers(requests, trusted.as_deref(), nodes.len(), time_limit);
     node_time::timeout(time_limit, answers).await.ok().flatten()
 }
 
@@ -90,19 +90,19 @@ pub(super) async fn identity(
 const STAGGER: Duration = Duration::from_millis(200);
 
 /// Starts the requests one at a time: the next one when an answer was not enough, or is late.
-fn staggered<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::Output> {
-    let begun = (asked.into_iter(), FuturesUnordered::new());
-    stream::unfold(begun, move |(mut left, mut asked)| async move {
+fn staggered<F: Future>(requests: Vec<F>, late: Duration) -> impl Stream<Item = F::Output> {
+    let begun = (requests.into_iter(), FuturesUnordered::new());
+    stream::unfold(begun, move |(mut left, mut requests)| async move {
         loop {
-            asked.extend(left.next());
+            requests.extend(left.next());
             let answer = match left.len() {
-                0 => asked.next().await,
-                _ => match node_time::timeout(late, asked.next()).await {
+                0 => requests.next().await,
+                _ => match node_time::timeout(late, requests.next()).await {
                     Ok(answer) => answer,
                     Err(_) => continue,
                 },
             };
-            return Some((answer?, (left, asked)));
+            return Some((answer?, (left, requests)));
         }
     })
 }
@@ -110,18 +110,18 @@ fn staggered<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::
 /// Collects answers until the choice is clear. If the lab knows the cluster's CA, the first node that has it wins. If
 /// not, or if most nodes have another CA, silent nodes get only half the timeout.
 async fn collect_answers(
-    asked: impl Stream<Item = (usize, Result<Option<NodeCredentials>, NodeError>)>,
+    requests: impl Stream<Item = (usize, Result<Option<NodeCredentials>, NodeError>)>,
     trusted: Option<&str>,
     nodes: usize,
     time_limit: Duration,
 ) -> Option<Identity> {
-    let (mut asked, soon) = (
-        pin!(asked),
+    let (mut requests, soon) = (
+        pin!(requests),
         Instant::now() + node_time::on_host(time_limit / 2),
     );
     let (mut found, mut answered) = (BTreeMap::new(), 0);
     loop {
-        let next = asked.next();
+        let next = requests.next();
         let outvoted = largest_group(&found).is_some_and(|(alike, _)| alike * 2 > nodes);
         let answer = match outvoted || (trusted.is_none() && !found.is_empty()) {
             true => timeout_at(soon, next).await.ok().flatten(),
@@ -319,7 +319,7 @@ mod tests {
     /// Later nodes are asked only if the first answer is late or unusable.
     #[tokio::test]
     async fn no_further_node_is_asked_after_a_sufficient_answer() {
-        for (late, silent, enough, asked) in [
+        for (late, silent, enough, requests) in [
             (60_000, false, 1, 1),
             (60_000, false, 2, 2),
             (1, true, 1, 3),
@@ -336,7 +336,7 @@ mod tests {
             });
             let answered = pin!(staggered(nodes.collect(), Duration::from_millis(late)));
             assert_eq!(answered.take(enough).count().await, enough);
-            assert_eq!(begun.get(), asked, "{late} {silent} {enough}");
+            assert_eq!(begun.get(), requests, "{late} {silent} {enough}");
         }
     }
 
@@ -344,7 +344,7 @@ mod tests {
     #[tokio::test]
     async fn a_silent_node_may_have_the_trusted_ca() {
         let collect_answers = async |trusted, nodes: usize, silent: bool| {
-            let asked: FuturesUnordered<_> = (0..nodes)
+            let requests: FuturesUnordered<_> = (0..nodes)
                 .map(|at| async move {
                     if silent && at == 0 {
                         std::future::pending::<()>().await;
@@ -354,7 +354,7 @@ mod tests {
                 })
                 .collect();
             let time_limit = Duration::from_millis(200);
-            let answered = collect_answers(asked, trusted, nodes, time_limit);
+            let answered = collect_answers(requests, trusted, nodes, time_limit);
             node_time::timeout(time_limit, answered)
                 .await
                 .ok()

@@ -43,11 +43,11 @@ pub(super) async fn observe(
     timeouts: ObserveTimeouts,
 ) -> Etcd {
     let runs = |node: &NodeName| domains.get(node) == Some(&DomainState::Running);
-    let mut asked = members(site);
-    asked.retain(|(node, _)| runs(node) || site.plan.existing_etcd.is_some());
+    let mut targets = members(site);
+    targets.retain(|(node, _)| runs(node) || site.plan.existing_etcd.is_some());
     match identity(site, timeouts.node, runs).await {
         Some(identity) => match Client::new(&identity, timeouts.etcd) {
-            Ok(client) => merge_answers(ask_all(site, &client, &asked, runs).await),
+            Ok(client) => merge_answers(ask_all(site, &client, &targets, runs).await),
             Err(_) => Etcd::default(),
         },
         None => Etcd::default(),
@@ -113,10 +113,10 @@ async fn pages(
 /// Observes only etcd, skipping the members on the nodes `but`. Actions call this before they remove anything.
 pub(crate) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
     let timeout = ObserveTimeouts::of(site).etcd;
-    let mut asked = members(site);
-    asked.retain(|(node, _)| !but.contains(&node));
+    let mut targets = members(site);
+    targets.retain(|(node, _)| !but.contains(&node));
     match client(site, timeout).await {
-        Ok(client) => merge_answers(ask_all(site, &client, &asked, |_| true).await),
+        Ok(client) => merge_answers(ask_all(site, &client, &targets, |_| true).await),
         Err(_) => Etcd::default(),
     }
 }
@@ -126,10 +126,10 @@ pub(crate) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
 async fn ask_all(
     site: &Site,
     client: &Client,
-    asked: &[(NodeName, SocketAddr)],
+    targets: &[(NodeName, SocketAddr)],
     may_answer: impl Fn(&NodeName) -> bool,
 ) -> Vec<MemberAnswers> {
-    let mut answers = ask(client, asked).await;
+    let mut answers = ask(client, targets).await;
     if site.plan.existing_etcd.is_some() {
         return answers;
     }
@@ -158,7 +158,7 @@ fn listed(answers: &[MemberAnswers]) -> Vec<(NodeName, SocketAddr)> {
 }
 
 async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<MemberAnswers> {
-    let asked = members.iter().map(|(node, at)| async {
+    let requests = members.iter().map(|(node, at)| async {
         let (status, [own, agreed]) = client.account(*at).await;
         MemberAnswers {
             node: node.clone(),
@@ -167,7 +167,7 @@ async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<MemberA
             agreed,
         }
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
 impl MemberAnswers {

@@ -9,27 +9,27 @@ use crate::observe::state::ApiObservation;
 pub(super) async fn allow_absent(
     site: &Site,
     kubernetes: &Kubernetes,
-    seen: &mut ApiObservation,
+    api: &mut ApiObservation,
 ) -> Result<(), KubernetesError> {
-    if seen.unfounded.is_empty() {
+    if api.unfounded.is_empty() {
         return Ok(());
     }
     let (plan, is_adopted) = (&site.plan, site.is_adopted());
     if !plan.custom.has_kube_proxy() || (is_adopted && plan.custom.kube_proxy.is_none()) {
-        seen.allow_no_proxy();
+        api.allow_no_proxy();
     }
-    if !is_adopted || seen.unfounded.is_empty() {
+    if !is_adopted || api.unfounded.is_empty() {
         return Ok(());
     }
     if !plan.kubernetes.is_supported() {
         // Its name had the minor version in it until 1.24.
-        seen.allow("/kubelet-config");
+        api.allow("/kubelet-config");
     }
     if kubernetes.cluster_configuration().await?["dns"]["disabled"] == true {
-        seen.allow_no_coredns();
+        api.allow_no_coredns();
     } else if kubernetes.has_service("coredns").await? {
         // Kubespray's name for the DNS Service.
-        seen.allow("/kube-dns");
+        api.allow("/kube-dns");
     }
     Ok(())
 }

@@ -241,7 +241,7 @@ impl Api {
     pub fn seen(&self) -> Option<&ApiObservation> {
         match self {
             Self::Silent(_) => None,
-            Self::Answers(seen) => Some(seen),
+            Self::Answers(api) => Some(api),
         }
     }
 }

@@ -113,9 +113,9 @@ pub(crate) async fn check_gone(
     member: &NodeName,
     peer: &str,
 ) -> Result<(), ReconcileError> {
-    let refused = |does: &str, mend: &str| {
+    let refused = |does: &str, fix: &str| {
         let problem = format!("the cluster has no such Node, but its etcd member {does} at {peer}");
-        let fix = format!("nothing was removed; {mend}");
+        let fix = format!("nothing was removed; {fix}");
         ReconcileError::refused_on(member, problem, fix)
     };
     // A host name that does not resolve would look like a dead member.
@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn adopted_node_is_neither_recreated_nor_overwritten() {
         let now = plan(|_| {});
-        let said = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
-        assert_eq!(said(&now), None);
+        let message = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
+        assert_eq!(message(&now), None);
         let oldest = *Versions::known().built.keys().next().unwrap();
         let older = plan(|spec| spec.kubernetes = oldest);
         // An upgrade and new flags are applied in place.
@@ -237,7 +237,7 @@ mod tests {
         let flags = plan(|spec| {
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
         });
-        assert_eq!(said(&flags), None);
+        assert_eq!(message(&flags), None);
         assert!(flags.upgrades_in_place() && recreation::others(Some(&now), &flags).is_empty());
         let own = |address: &str| {
             plan(|spec| {
@@ -246,11 +246,11 @@ mod tests {
             })
         };
         assert!(
-            said(&own("192.0.2.11"))
+            message(&own("192.0.2.11"))
                 .unwrap()
                 .contains("which is in the cluster")
         );
-        assert_eq!(said(&own("192.0.2.12")), None);
+        assert_eq!(message(&own("192.0.2.12")), None);
     }
 
     /// Without a registry, `kubeadm join` depends on the image from `cluster.yaml`.

@@ -172,8 +172,8 @@ fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError>
 
 /// Parses the script's last line. The backup keeps its name on this machine, so only the script's own names are
 /// accepted: a compromised node could otherwise overwrite another file.
-fn parse_result(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
-    let last = said.lines().last().unwrap_or_default();
+fn parse_result(output: &str, cluster: &ClusterName) -> Result<Backup, String> {
+    let last = output.lines().last().unwrap_or_default();
     let backup: Backup = serde_json::from_str(last).map_err(|error| error.to_string())?;
     let name = backup.path.file_name().unwrap_or_default();
     let own = name.strip_prefix(cluster.as_str());

@@ -50,13 +50,13 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
             "run `etcdctl defrag` with that etcd's endpoints and certificates",
         ));
     }
-    let seen = observe_etcd(site, &[]).await;
+    let etcd = observe_etcd(site, &[]).await;
     let client = client(site, ObserveTimeouts::of(site).etcd).await?;
-    let leader = site.plan.etcd_nodes().find(|node| seen.is_led_by(node));
-    let Some(leader) = leader.filter(|_| seen.quorum) else {
+    let leader = site.plan.etcd_nodes().find(|node| etcd.is_led_by(node));
+    let Some(leader) = leader.filter(|_| etcd.quorum) else {
         return Err(refused(None, "etcd has no quorum"));
     };
-    let newest = seen
+    let newest = etcd
         .statuses
         .get(&leader.name)
         .map_or(0, |status| status.revision);
@@ -66,7 +66,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         .compact(client_address(leader.address), newest)
         .await?;
     // Nodes that are not voting members yet are skipped: they cannot join a full etcd until this has freed space.
-    let counted = |node: &&NodePlan| seen.member(node).is_some_and(|member| !member.learner);
+    let counted = |node: &&NodePlan| etcd.member(node).is_some_and(|member| !member.learner);
     let followers = site
         .plan
         .etcd_nodes()
@@ -86,18 +86,18 @@ async fn defragment_member(
     client: &Client,
     node: &NodePlan,
 ) -> Result<Defragmented, ReconcileError> {
-    let seen = observe_etcd(site, &[]).await;
-    let member = seen.member(node);
+    let etcd = observe_etcd(site, &[]).await;
+    let member = etcd.member(node);
     let member = member.ok_or_else(|| refused(Some(node), "the node is not an etcd member"))?;
-    seen.can_miss(member)
+    etcd.can_miss(member)
         .map_err(|why| refused(Some(node), &why))?;
-    let before = seen
+    let before = etcd
         .statuses
         .get(&node.name)
         .map_or(0, |status| status.size);
     let at = client_address(node.address);
     client.patient(DEFRAGMENT_TIMEOUT).defragment(at).await?;
-    let after = caught_up(client, node, &seen).await?;
+    let after = caught_up(client, node, &etcd).await?;
     site.events.note(format!(
         "{}: defragmented etcd's database from {} to {}",
         node.name,

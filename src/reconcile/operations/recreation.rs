@@ -80,7 +80,7 @@ pub(crate) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
         let only = nodes.next().filter(|node| others.contains(&node.name));
         only.filter(|_| nodes.next().is_none())
     };
-    let (node, mend) = match only(NodeRole::Etcd) {
+    let (node, fix) = match only(NodeRole::Etcd) {
         Some(node) => (
             node,
             "undo the change: a single etcd node cannot be recreated",
@@ -92,7 +92,7 @@ pub(crate) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
     };
     let problem = "cluster.yaml changes its size, flags, patches or `encryption`, which requires recreating the node, but it \
      has the only copy of the cluster's data";
-    Some(Refusal::on(&node.name, problem, mend))
+    Some(Refusal::on(&node.name, problem, fix))
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
         return None;
     }
     let name = &node.name;
-    let (seen, mend) = match node.role {
+    let (problem, fix) = match node.role {
         NodeRole::LoadBalancer => (
             "the API is unreachable without its only load balancer",
             format!(
@@ -200,7 +200,7 @@ pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
         ),
         NodeRole::Worker => return None,
     };
-    Some(Refusal::on(name, seen, mend))
+    Some(Refusal::on(name, problem, fix))
 }
 
 #[cfg(test)]

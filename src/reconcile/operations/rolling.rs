@@ -93,9 +93,10 @@ async fn carry_out(
                 let mut as_it_is = site.clone();
                 as_it_is.plan.kubernetes = now.kubernetes;
                 Box::pin(roll_out(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
-                let seen = upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
+                let refusals =
+                    upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
-                Box::pin(preflight::require_with(site, request, seen)).await?;
+                Box::pin(preflight::require_with(site, request, refusals)).await?;
                 Box::pin(in_place::try_new_version(site, &before, image)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;

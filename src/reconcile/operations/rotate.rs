@@ -90,9 +90,9 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     }
     for node in site.plan.hosts() {
         if adopted::is_elsewhere(site, node).await? {
-            let seen = format!("{} now belongs to another cluster", node.name);
+            let problem = format!("{} now belongs to another cluster", node.name);
             return Err(refused(
-                &seen,
+                &problem,
                 "remove it from cluster.yaml and run `regent up` first",
             ));
         }

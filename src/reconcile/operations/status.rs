@@ -113,15 +113,15 @@ pub struct NodeStatus {
 /// Observes the cluster. Anything that does not answer promptly is left out.
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     let timeouts = ObserveTimeouts::to_tell(site.plan.driver);
-    let mut seen = observe(site, kubernetes, timeouts).await;
-    if seen
+    let mut result = observe(site, kubernetes, timeouts).await;
+    if result
         .as_ref()
         .is_ok_and(|observed| etcd_may_be_slow(&site.plan, observed))
     {
         let etcd = ObserveTimeouts::of(site).etcd;
-        seen = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
+        result = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
     }
-    match seen {
+    match result {
         Ok(observed) => of(&site.plan, &observed),
         Err(error) => silent(&error),
     }

@@ -90,7 +90,7 @@ pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         return None;
     }
     let stays = is_in_place(wanted, now.kubernetes);
-    let (seen, mend) = match (stays, wanted.control_plane().count()) {
+    let (why, fix) = match (stays, wanted.control_plane().count()) {
         // Host nodes are checked for a downgrade separately, in `obstacles`.
         (false, 1)
             if wanted
@@ -116,11 +116,11 @@ pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         _ => return None,
     };
     let problem = format!(
-        "cannot change Kubernetes {} to {}: {seen}",
+        "cannot change Kubernetes {} to {}: {why}",
         now.kubernetes, wanted.kubernetes
     );
     let fix = format!(
-        "{mend}; or keep the version, scale to three control-plane nodes with `regent up`, then change the \
+        "{fix}; or keep the version, scale to three control-plane nodes with `regent up`, then change the \
          version"
     );
     Some(Refusal::of_cluster(problem, fix))
@@ -170,7 +170,7 @@ pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, Reconci
     };
     // Nodes are checked concurrently, because one that is off takes the whole connection timeout.
     let joins = site.plan.nodes.iter().filter(|node| node.joins());
-    let asked = joins.map(async |node| {
+    let checks = joins.map(async |node| {
         let known = nodes.iter().find(|known| known.name == node.name.as_str());
         let must_recreate = match known {
             Some(known) if known.ready => false,
@@ -183,7 +183,7 @@ pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, Reconci
         };
         Ok::<_, ReconcileError>(must_recreate.then(|| node.name.clone()))
     });
-    let outside = try_on_nodes(asked).await?;
+    let outside = try_on_nodes(checks).await?;
     let is_later = |node: &NodeStatus| {
         KubernetesVersion::any(&node.kubelet).is_some_and(|kubelet| kubelet > wanted)
     };
@@ -206,10 +206,10 @@ pub(crate) async fn has_other_version(
     let boots = site.provider.boots(&node.name).await?;
     let another = boots.is_some_and(|boots| boots != Boot::of(image, node));
     // The node may have been upgraded in place. One that does not start is not assumed to differ.
-    let asked = another && setup::start(site, image, &node.name).await.is_ok();
+    let is_up = another && setup::start(site, image, &node.name).await.is_ok();
     let kubeadm = session(site, &node.name)?.script("kubeadm version --output short");
     let wanted = site.plan.kubernetes;
-    Ok(asked && version(kubeadm).await.is_some_and(|own| own != wanted))
+    Ok(is_up && version(kubeadm).await.is_some_and(|own| own != wanted))
 }
 
 /// True if a NotReady node will not recover by itself, judged by its `own` kubelet version. The kubelet of a
@@ -227,8 +227,8 @@ fn is_stuck(
 
 /// The version at the end of a command's output, as in `Kubernetes v1.36.3`; none if the command fails.
 async fn version(program: Command) -> Option<KubernetesVersion> {
-    let said = program.run().await.ok()?;
-    KubernetesVersion::any(said.split_whitespace().last()?)
+    let output = program.run().await.ok()?;
+    KubernetesVersion::any(output.split_whitespace().last()?)
 }
 
 /// The images of the add-ons that still have an earlier version; empty if the API does not answer within `timeout`. All
@@ -342,8 +342,11 @@ pub(crate) mod tests {
                 kubelet: shown.tag(),
                 ..NodeStatus::default()
             };
-            let told = is_stuck(&known, own, wanted, settings_changed);
-            assert_eq!(told, stuck, "{shown}, {own}, {wanted}, {settings_changed}");
+            let result = is_stuck(&known, own, wanted, settings_changed);
+            assert_eq!(
+                result, stuck,
+                "{shown}, {own}, {wanted}, {settings_changed}"
+            );
         }
     }
 
@@ -355,8 +358,8 @@ pub(crate) mod tests {
         let versions: Vec<_> = Versions::known().built.keys().copied().collect();
         let (old, new) = (versions[0], versions[1]);
         let refused = |now, wanted| refusal(&now, &wanted).map(|refusal| refusal.to_string());
-        let said = refused(plan(1, old), plan(1, new)).unwrap();
-        assert!(said.contains("three control-plane nodes"), "{said}");
+        let message = refused(plan(1, old), plan(1, new)).unwrap();
+        assert!(message.contains("three control-plane nodes"), "{message}");
         assert_eq!(refused(plan(3, old), plan(3, new)), None);
         assert_eq!(refused(plan(1, old), plan(1, old)), None);
         let in_place = |count, version| Plan {
@@ -367,8 +370,8 @@ pub(crate) mod tests {
         assert!(refused(plan(1, new), in_place(1, old)).is_some());
         assert_eq!(refused(plan(1, new), adopted(in_place(1, old))), None);
         // With two members, etcd loses its quorum when either is down.
-        let said = refused(plan(2, old), in_place(2, new)).unwrap();
-        assert!(said.contains("etcd has two members"), "{said}");
+        let message = refused(plan(2, old), in_place(2, new)).unwrap();
+        assert!(message.contains("etcd has two members"), "{message}");
         assert_eq!(refused(plan(2, old), plan(2, new)), None);
         assert_eq!(refused(plan(2, new), in_place(2, old)), None);
         assert_eq!(refused(plan(2, new), in_place(2, new)), None);

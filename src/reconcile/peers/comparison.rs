@@ -172,7 +172,7 @@ pub(super) fn modules(pair: &Pair<'_>, replica: &Replica) -> BTreeSet<String> {
 /// The names in the peer's `/etc/hosts` that occur in `settings`, the text of all that the node gets.
 pub(super) fn of_host_names(pair: &Pair<'_>, settings: &str) -> Vec<Requirement> {
     let (peer, mut requirements) = (&pair.peer.name, Vec::new());
-    let mut seen = BTreeSet::from(["localhost", "kubernetes", pair.node.name.as_str()]);
+    let mut handled = BTreeSet::from(["localhost", "kubernetes", pair.node.name.as_str()]);
     for line in pair.peers.file("/etc/hosts").lines() {
         let mut words = line
             .split('#')
@@ -194,7 +194,7 @@ pub(super) fn of_host_names(pair: &Pair<'_>, settings: &str) -> Vec<Requirement>
                 format!("\"{name}/"),
             ];
             let is_used = is_used.iter().any(|start| settings.contains(start));
-            if is_used && has_word(settings, name) && seen.insert(name) {
+            if is_used && has_word(settings, name) && handled.insert(name) {
                 let entry = quoted([format!("{address} {name}")]);
                 requirements.push(Requirement::new(
                     format!("host:{name}"),

@@ -70,9 +70,9 @@ impl PeerCopy {
     /// Reads the files that settings name, and then those that these files name.
     async fn read_files(&mut self, site: &Site) -> Result<(), ReconcileError> {
         let (peer, replica) = (Server::Node(&self.peer), &self.replica);
-        let mut asked = replica.paths.copied.clone();
-        asked.extend(replica.registry_directories.iter().cloned());
-        let (mut files, large) = peer.files(site, &asked).await?;
+        let mut requested = replica.paths.copied.clone();
+        requested.extend(replica.registry_directories.iter().cloned());
+        let (mut files, large) = peer.files(site, &requested).await?;
         let mut named = BTreeSet::<String>::new();
         for file in files.iter().map(|it| &it.file).chain(&replica.generated) {
             let on_host = replica.destination(&file.path).starts_with(CERTS);
@@ -81,7 +81,7 @@ impl PeerCopy {
             }
         }
         // A file may mention a directory for any reason, so only files count.
-        let (more, _) = peer.files(site, &(&named - &asked)).await?;
+        let (more, _) = peer.files(site, &(&named - &requested)).await?;
         files.extend(
             more.into_iter()
                 .filter(|it| named.contains(it.file.path.as_str())),

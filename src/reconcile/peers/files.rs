@@ -316,10 +316,10 @@ mod tests {
             fs::write(root.join(name), content).unwrap();
         }
         std::os::unix::fs::symlink("../key", root.join("small/a link")).unwrap();
-        let asked = ["small", "large", "missing"].map(|name| root.join(name).into_string());
+        let requested = ["small", "large", "missing"].map(|name| root.join(name).into_string());
         let arguments = ["5", "9"]
             .into_iter()
-            .chain(asked.iter().map(String::as_str));
+            .chain(requested.iter().map(String::as_str));
         let script = script_file!("../scripts/read-host-files.sh").with(arguments);
         let output = Command::new("sh").args(["-euc", &script]).output().unwrap();
         let (files, large) = parse(&String::from_utf8(output.stdout).unwrap());
@@ -330,7 +330,7 @@ mod tests {
             BTreeSet::from_iter(files),
             [("a link", 1), ("empty", 0)].into()
         );
-        assert_eq!(large, [asked[1].clone()]);
+        assert_eq!(large, [requested[1].clone()]);
     }
 
     proptest! {

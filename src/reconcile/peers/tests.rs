@@ -110,8 +110,9 @@ fn kubelet_flags(replica: &Replica) -> String {
     Vec::from_iter(flags.map(|(name, value)| format!("--{name}={value}"))).join(" ")
 }
 
+/// RESTATED-FLAGS
 #[test]
-fn case_restated_flags_reach_new_nodes() {
+fn restated_flags_reach_new_nodes() {
     let restated = pod("kube-controller-manager", "--allocate-node-cidrs=true");
     let mut edited = pod(
         "kube-apiserver",
@@ -148,8 +149,9 @@ fn case_restated_flags_reach_new_nodes() {
     assert_eq!(described(&replica.gaps), "");
 }
 
+/// NODE-IP-FLAG
 #[test]
-fn case_node_ip_flag_is_adapted_for_a_host_node() {
+fn a_peers_address_in_a_flag_is_adapted() {
     let etcd = pod("etcd", "--listen-metrics-urls=http://192.0.2.11:2381");
     let api_server = pod(
         "kube-apiserver",
@@ -177,8 +179,9 @@ fn case_node_ip_flag_is_adapted_for_a_host_node() {
     );
 }
 
+/// OWN-IMAGES
 #[test]
-fn case_own_images_of_an_adopted_cluster() {
+fn a_new_node_runs_the_images_of_its_peer() {
     let of = |name, image| {
         let mut pod = pod(name, "");
         pod["spec"]["containers"][0]["image"] = json!(image);
@@ -201,8 +204,9 @@ fn case_own_images_of_an_adopted_cluster() {
     assert_eq!(case.replica().sandbox.unwrap(), "corp.example/pause:3.9");
 }
 
+/// CLOUD-NODES
 #[test]
-fn case_cloud_nodes() {
+fn a_node_in_a_cloud_needs_its_own_provider_id() {
     let by_hand = "KUBELET_EXTRA_ARGS=\"--provider-id=aws:///a/i-2\"\n";
     for (flags, file, expected, is_refused) in [
         (
@@ -252,8 +256,9 @@ fn case_cloud_nodes() {
     }
 }
 
+/// NFS-VOLUME
 #[test]
-fn case_nfs_volume_is_named_before_a_join() {
+fn an_nfs_volume_is_named_before_a_join() {
     let volume = json!({ "kind": "PersistentVolume", "metadata": { "name": "data" }, "spec": { "nfs": { "server": "nas", "path": "/" } } });
     let workloads = Workloads::of(
         vec![serde_json::from_value(volume.clone()).unwrap()],
@@ -329,8 +334,9 @@ fn only_the_host_paths_that_nothing_creates_are_required() {
     );
 }
 
+/// HOST-TRUST
 #[test]
-fn case_host_trust_is_compared() {
+fn host_names_and_cas_are_compared() {
     let hosts = "127.0.0.1 localhost\n192.0.2.5 login.corp unused.corp # SSO\n192.0.2.11 server1\n";
     let pem = format!(
         "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",

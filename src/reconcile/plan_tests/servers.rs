@@ -85,8 +85,9 @@ fn a_file_without_the_new_keys_keeps_its_plan() {
     }
 }
 
+/// SERVER-DISK
 #[test]
-fn case_server_disk_a_node_has_its_server_s_name() {
+fn a_node_has_its_servers_name() {
     let plan = after(None, HOSTS, &["1", "2 name: Db.Example.ORG", "3"], &["4"]);
     assert_eq!(names(&plan), "s1=m1 db.example.org=m2 s3=m3 s4=w1");
     // The record outlasts the entry's `name`, and a new host name.
@@ -217,9 +218,9 @@ fn a_converted_node_keeps_its_number_and_pods() {
     assert_eq!(servers.number_of(&wanted.nodes[1]), Ok(Some(2)));
 }
 
-/// The server's names, resolver and CAs apply, because no planned file replaces them.
+/// HOST-TRUST: The server's names, resolver and CAs apply, because no planned file replaces them.
 #[test]
-fn case_host_trust() {
+fn a_host_node_keeps_its_servers_names_and_resolver() {
     let text = file(HOSTS, &["1"], &["2"]).replace("cidr:", "cni: none, cidr:");
     let (plan, _) = planned_after(None, &text, &[]).unwrap();
     assert_eq!(plan.nodes[1].files, []);
@@ -231,8 +232,9 @@ fn case_host_trust() {
     }
 }
 
+/// ENDPOINT-DNS
 #[test]
-fn case_endpoint_dns() {
+fn only_a_named_endpoint_may_change_its_address() {
     let at = |balancer: &str| {
         let text = file(HOSTS, &["1"], &["2"]);
         let text = text.replace("on: controlPlane, address: 192.0.2.250", balancer);
@@ -247,8 +249,9 @@ fn case_endpoint_dns() {
     assert!(matches!(&changes[..], [only] if only.reach == Reach::Never));
 }
 
+/// IMAGE-GC
 #[test]
-fn case_image_gc() {
+fn only_servers_protect_their_disks() {
     let lab = regent_model::fixture::planned(|_| {});
     let twin = derive::twin(&after(None, HOSTS, &["1 name: m1"], &[])).unwrap();
     for (plan, is_protected) in [
@@ -264,8 +267,9 @@ fn case_image_gc() {
     }
 }
 
+/// POD-EGRESS
 #[test]
-fn case_pod_egress() {
+fn pod_traffic_that_leaves_the_cluster_is_masqueraded() {
     for top in [HOSTS, ""] {
         let plan = after(None, top, &["1"], &["2"]);
         let mut files = plan.nodes[1].files.iter();

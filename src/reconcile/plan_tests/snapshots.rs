@@ -222,15 +222,15 @@ fn kubelet_flags_override_an_adopted_cluster_configuration() {
     let mut servers = spec(2, 0);
     servers.control_plane.machines =
         vec!["192.0.2.11".parse().unwrap(), "192.0.2.12".parse().unwrap()];
-    let told = |spec: &ClusterSpec| {
+    let rendered = |spec: &ClusterSpec| {
         let mut files = files_of(&plan(spec)).into_iter();
         let joins = files.find(|(path, _)| path == "nodes/m2/kubeadm-join.yaml");
         let (_, text) = joins.unwrap();
         ["resolv-conf", "fail-swap-on", "fail-cgroupv1"].map(|flag| text.contains(flag))
     };
-    assert_eq!(told(&servers), [false; 3]);
+    assert_eq!(rendered(&servers), [false; 3]);
     servers.network.cni = PodNetwork::None;
-    assert_eq!(told(&servers), [true; 3]);
+    assert_eq!(rendered(&servers), [true; 3]);
 }
 
 /// Drivers share all steps and files. Only the domain documents differ, and two kubeadm settings, because a container

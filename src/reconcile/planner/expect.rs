@@ -269,7 +269,7 @@ impl ObservedState {
             self.api = Api::Answers(Box::default());
         }
         match &mut self.api {
-            Api::Answers(seen) => seen,
+            Api::Answers(api) => api,
             Api::Silent(_) => unreachable!("replaced above"),
         }
     }

@@ -8,11 +8,11 @@ use super::{Facts, Next, RefusalKind};
 /// Refuses for the whole cluster. Later rules would think that the node has no member, and that the member belongs to
 /// another node.
 pub(super) fn refuse_peer_url_mismatch(facts: &Facts<'_>, next: &mut Next) {
-    let seen = &facts.observed.etcd;
-    for node in facts.etcd_nodes().filter(|node| !seen.stray(&node.name)) {
+    let etcd = &facts.observed.etcd;
+    for node in facts.etcd_nodes().filter(|node| !etcd.stray(&node.name)) {
         let (name, place) = (&node.name, etcd::peer_url(node.address));
-        let id = seen.statuses.get(name).map(|status| status.id);
-        let own = seen.voters().find(|member| Some(member.id) == id);
+        let id = etcd.statuses.get(name).map(|status| status.id);
+        let own = etcd.voters().find(|member| Some(member.id) == id);
         let Some(own) = own.filter(|own| node.kind().is_host() && own.peer != place) else {
             continue;
         };

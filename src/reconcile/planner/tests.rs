@@ -163,8 +163,9 @@ fn expired_and_expiring_certificates_are_renewed() {
     assert_eq!(actions(&plan, &observed), ["settle"]);
 }
 
+/// READD
 #[test]
-fn case_readd() {
+fn a_node_that_was_removed_by_hand_comes_back() {
     // `kubeadm reset`, and the Node deleted.
     let (plan, mut observed) = cluster(3, 1);
     blank(&mut observed, "w1");

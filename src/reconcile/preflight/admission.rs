@@ -105,10 +105,10 @@ async fn rejected(site: &Site, writes: &[DryRun]) -> Result<Vec<Obstacle>, Kuber
     let kubeconfig = site.kubeconfig();
     let rejections =
         retry_within(API_RETRY, || Kubernetes::rejections(&kubeconfig, writes)).await?;
-    let mut seen = BTreeSet::new();
+    let mut messages = BTreeSet::new();
     let distinct = rejections
         .into_iter()
-        .filter(|it| seen.insert(it.message.clone()));
+        .filter(|it| messages.insert(it.message.clone()));
     Ok(distinct.map(obstacle).collect())
 }
 

@@ -34,9 +34,9 @@ fn addons_follow_the_version_and_custom_images_stay() {
     assert_ne!(found[COREDNS], dns);
 }
 
-/// Lookups of outside names and addresses must be answered at once, not after a 2 s timeout.
+/// DNS-OUTSIDE: Lookups of outside names and addresses must be answered at once, not after a 2 s timeout.
 #[test]
-fn case_dns_outside() {
+fn a_lab_without_egress_forwards_no_names() {
     let text = without_forwarding(COREFILE).unwrap();
     let changed: Vec<_> = text.lines().skip(6).take(6).collect();
     let expected = [
@@ -62,9 +62,9 @@ fn egress_restores_the_corefile_of_kubeadm() {
     assert_eq!(with_forwarding(&own), None);
 }
 
-/// Replicas must be on different nodes: with all of them on a failed node, DNS is down for 31 s.
+/// DNS: Replicas must be on different nodes: with all of them on a failed node, DNS is down for 31 s.
 #[test]
-fn case_dns() {
+fn coredns_runs_once_on_every_node() {
     let taint = |value: &str| Taint {
         key: "dedicated".to_owned(),
         value: value.to_owned(),
@@ -135,9 +135,9 @@ fn cordoned_and_tainted_nodes_do_not_block_the_rollout() {
     assert_eq!(closed(&tainted), ["w2"]);
 }
 
-/// If kubeadm-config has a pod subnet, every Node must have a pod CIDR.
+/// E2E: If kubeadm-config has a pod subnet, every Node must have a pod CIDR.
 #[test]
-fn case_e2e() {
+fn every_planned_node_gets_its_pod_cidr() {
     let plan = planned(|_| {});
     let nodes = [
         node("m1", None),

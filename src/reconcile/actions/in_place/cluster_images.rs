@@ -201,9 +201,9 @@ mod tests {
 
     use super::*;
 
-    /// An adopted cluster keeps pulling, also after its last adopted node has left.
+    /// OWN-IMAGES: An adopted cluster keeps pulling, also after its last adopted node has left.
     #[test]
-    fn case_own_images() {
+    fn a_cluster_with_its_own_images_keeps_pulling() {
         let mut plan = planned(|_| {});
         let record = recorded(Some(&plan), None);
         assert!(!has_own_images(&plan, &record));

@@ -46,15 +46,15 @@ fn oldest_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
 }
 
 /// Judges the output of [`ASK_NODE`]. A version that cannot be read is left alone.
-fn judge(said: &str, kubernetes: KubernetesVersion) -> Verdict {
+fn judge(output: &str, kubernetes: KubernetesVersion) -> Verdict {
     let series = |word: &str| {
         let mut numbers = word.trim_start_matches('v').split('.');
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     };
-    let mut words = said.split_whitespace();
+    let mut words = output.split_whitespace();
     match words.find_map(|word| Some((word, series(word)?))) {
         Some((_, own)) if own >= oldest_containerd(kubernetes) => Verdict::Keep,
-        Some(_) if said.lines().any(|line| line == "regent") => Verdict::Replace,
+        Some(_) if output.lines().any(|line| line == "regent") => Verdict::Replace,
         Some((version, _)) => Verdict::Refuse(version.to_owned()),
         None => Verdict::Keep,
     }
@@ -64,8 +64,8 @@ async fn verdict(site: &Site, node: &NodePlan, kubernetes: KubernetesVersion) ->
     if !node.kind().is_host() {
         return Verdict::Keep;
     }
-    let said = try_script(site, &node.name, ASK_NODE).await;
-    judge(&said.unwrap_or_default(), kubernetes)
+    let output = try_script(site, &node.name, ASK_NODE).await;
+    judge(&output.unwrap_or_default(), kubernetes)
 }
 
 fn too_old(node: &NodePlan, version: &str, kubernetes: KubernetesVersion) -> Refusal {
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn only_regents_own_containerd_is_replaced() {
-        let judged = |said: &str, version: &str| judge(said, version.parse().unwrap());
+        let judged = |output: &str, version: &str| judge(output, version.parse().unwrap());
         let debian_12 =
             "containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u1\n";
         assert_eq!(judged(debian_12, "1.34.3"), Verdict::Keep);

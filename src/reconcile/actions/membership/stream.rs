@@ -22,11 +22,11 @@ pub(super) const JAM_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the leader's writes to a node's member block, or are about to. False if the leader's node cannot be checked.
-pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
-    if seen.member(to).is_none_or(|member| seen.answers(member)) {
+pub(super) async fn is_jammed(site: &Site, etcd: &Etcd, to: &NodePlan) -> bool {
+    if etcd.member(to).is_none_or(|member| etcd.answers(member)) {
         return false;
     }
-    let leads = |node: &&NodePlan| seen.is_led_by(node);
+    let leads = |node: &&NodePlan| etcd.is_led_by(node);
     let leaving = leaving(site);
     let leader = site.plan.etcd_nodes().chain(&leaving).find(leads);
     let Some(leader) = leader.and_then(|leader| site.node(&leader.name)) else {

@@ -38,17 +38,17 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
     let mut taken = Taken::new();
     while trusted() == old {
         let site = bench.site();
-        let told = bench.killed_at(commands, rotate_authorities(&site)).await;
+        let result = bench.killed_at(commands, rotate_authorities(&site)).await;
         all_know_each_other(bench, of_etcd, commands, &mut taken);
-        match told {
+        match result {
             // From here on, a run skips the earlier phases.
             None if !begun && trusted_by(of_etcd, "etcd/ca.crt") != old_of_etcd => {
                 (begun, commands) = (true, 1);
             }
             None => commands += 7,
-            Some(told) => {
+            Some(result) => {
                 assert!(!shown, "killed only until command {commands}");
-                assert!(told.unwrap().old_trusted);
+                assert!(result.unwrap().old_trusted);
                 shown = true;
             }
         }
@@ -93,10 +93,10 @@ fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: 
             let trusted = bench.disk(to).join(pki(ca));
             let pair = (fs::read(trusted).unwrap(), shown.clone());
             if !taken.contains(&pair) {
-                let told = verify(&pair.0, &pair.1);
+                let result = verify(&pair.0, &pair.1);
                 assert!(
-                    told.is_ok(),
-                    "killed at command {commands}: {to} does not know {path} of {from}: {told:?}"
+                    result.is_ok(),
+                    "killed at command {commands}: {to} does not know {path} of {from}: {result:?}"
                 );
                 taken.insert(pair);
             }

@@ -62,8 +62,9 @@ fn assert_trusted(bench: &Bench, node: &str, ca: &[u8], after: &str) {
     assert_eq!(verified, Ok(()), "{node} after {after}");
 }
 
+/// CROSS-CERT
 #[test]
-fn case_cross_cert() {
+fn the_cross_certificate_survives_every_reissue() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         let old = rotate(&bench).await;
@@ -120,8 +121,9 @@ fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
     (before, after)
 }
 
+/// UPGRADE-NO-RENEW
 #[test]
-fn case_upgrade_no_renew() {
+fn an_in_place_upgrade_renews_certificates() {
     on_threads(async || {
         let bench = in_place(3).await;
         let configuration =

@@ -219,12 +219,12 @@ fn damage_is_repaired() {
             for (_, damage, _) in damages {
                 damage(&bench);
             }
-            let told = bench.up().await;
+            let result = bench.up().await;
             let steps = bench.steps();
             for (what, _, action) in damages {
                 assert!(
-                    matches!(told, Ok(Outcome::Changed)),
-                    "after {what}: {told:?}"
+                    matches!(result, Ok(Outcome::Changed)),
+                    "after {what}: {result:?}"
                 );
                 assert!(steps.contains(*action), "after {what}: {steps:?}");
             }
@@ -297,8 +297,8 @@ fn power_and_disks_are_lost() {
         }
         let site = bench.site();
         let kubernetes = connect_api(&site).await.unwrap();
-        let seen = Box::pin(crate::status(&site, Some(&kubernetes))).await;
-        let missing: Vec<_> = seen
+        let status = Box::pin(crate::status(&site, Some(&kubernetes))).await;
+        let missing: Vec<_> = status
             .checks
             .iter()
             .filter_map(|check| check.missing.clone())
@@ -324,10 +324,10 @@ fn a_node_with_unknown_volumes_keeps_its_pods() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         fs::write(bench.shared("forbidden"), "").unwrap();
-        let told = bench.act(Action::Drain("w1".parse().unwrap())).await;
+        let result = bench.act(Action::Drain("w1".parse().unwrap())).await;
         assert!(
-            matches!(told, Err(ReconcileError::Kubernetes(_))),
-            "{told:?}"
+            matches!(result, Err(ReconcileError::Kubernetes(_))),
+            "{result:?}"
         );
         assert_eq!(bench.truth.pods("w1"), 1);
     });
@@ -350,8 +350,8 @@ fn the_last_copy_stays() {
             "m1",
             &["etc/kubernetes/pki", "etc/kubernetes/admin.conf"],
         );
-        let told = bench.up().await.unwrap_err();
-        assert!(matches!(told, ReconcileError::Refused(_)), "{told:?}");
+        let error = bench.up().await.unwrap_err();
+        assert!(matches!(error, ReconcileError::Refused(_)), "{error:?}");
         assert_eq!(fs::read(&wal).unwrap(), data);
     });
 }

@@ -58,8 +58,9 @@ async fn until_the_upgrade_begins(bench: &Bench, newer: &Plan) {
     kill_when(begun, bench.up_to(newer)).await;
 }
 
+/// ETCD-PATH
 #[test]
-fn case_etcd_path() {
+fn etcd_is_patched_before_an_upgrade() {
     on_threads(async || {
         for strategy in [UpgradeStrategy::Replace, UpgradeStrategy::InPlace] {
             let nodes = ["m1", "m2", "m3"];

@@ -22,14 +22,17 @@ fn a_fault_is_on_record_until_it_is_over() {
             let fault::Fault::Outside(outside) = fault else {
                 continue;
             };
-            let told = fault::inject(&site, &w1, fault).await;
+            let result = fault::inject(&site, &w1, fault).await;
             let faults = site.lab.record().faults;
             if outside == provider::Fault::PowerCut {
-                told.unwrap();
+                result.unwrap();
                 assert_eq!(faults[0].revert, "regent node start w1");
                 fault::revert(&site, &w1).await.unwrap();
             } else {
-                assert!(matches!(told, Err(FaultError::Missing { .. })), "{told:?}");
+                assert!(
+                    matches!(result, Err(FaultError::Missing { .. })),
+                    "{result:?}"
+                );
                 assert_eq!(faults, []);
             }
         }

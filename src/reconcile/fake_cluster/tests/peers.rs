@@ -19,8 +19,9 @@ fn edit(bench: &Bench, name: &str, patch: Value) {
     bench.truth.patch(&format!("/api/v1/nodes/{name}"), patch);
 }
 
+/// NODE-ANNOTATIONS
 #[test]
-fn case_node_annotations() {
+fn a_recreated_node_keeps_its_annotations_and_cordon() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
         let annotations = json!({
@@ -55,8 +56,9 @@ fn case_node_annotations() {
     });
 }
 
+/// EXCLUDE-LB
 #[test]
-fn case_exclude_lb() {
+fn a_removed_load_balancer_exclusion_stays_removed() {
     on_threads(async || {
         let bench = Bench::new(3, 0);
         let two = bench.planned(|spec| spec.control_plane.count = 2);

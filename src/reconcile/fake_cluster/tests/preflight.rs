@@ -84,8 +84,9 @@ async fn dry_run(bench: &Bench, plan: &Plan) -> String {
     refusals.iter().map(|it| format!("{it}\n")).collect()
 }
 
+/// HOSTPATH-DATA
 #[test]
-fn case_hostpath_data() {
+fn host_path_data_is_deleted_only_by_name() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
         let file = bench.disk("w1").join("var/lib/db/table");
@@ -147,8 +148,9 @@ fn data_that_no_pod_uses_now_is_found() {
     });
 }
 
+/// PV-UNSEEN
 #[test]
-fn case_pv_unseen() {
+fn a_volume_that_match_fields_ties_to_a_node_is_found() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         bench
@@ -164,8 +166,9 @@ fn case_pv_unseen() {
     });
 }
 
+/// PDB-UPGRADE
 #[test]
-fn case_pdb_upgrade() {
+fn a_blocking_budget_is_refused_before_an_upgrade() {
     on_threads(async || {
         let mut newest = Versions::known().built.keys().rev().copied();
         let (new, old) = (newest.next().unwrap(), newest.next().unwrap());
@@ -183,8 +186,9 @@ fn case_pdb_upgrade() {
     });
 }
 
+/// WEBHOOK-DOWN
 #[test]
-fn case_webhook_down() {
+fn no_node_leaves_while_a_webhook_would_block_its_join() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         let members = bench.truth.members();
@@ -240,8 +244,9 @@ fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
     });
 }
 
+/// SLOW-POD
 #[test]
-fn case_slow_pod() {
+fn a_drain_that_times_out_uncordons_its_node() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
         bench.truth.forbid_eviction(true);
@@ -269,8 +274,9 @@ fn case_slow_pod() {
     });
 }
 
+/// NODE-IP-FLAG
 #[test]
-fn case_node_ip_flag() {
+fn a_flag_with_one_nodes_address_is_refused() {
     on_threads(async || {
         let bench = Bench::new(3, 0);
         let plan = |count| {

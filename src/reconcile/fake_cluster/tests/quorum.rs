@@ -22,9 +22,12 @@ fn leaving_nodes_may_have_the_last_copy() {
         wipe(&bench.disk("m1"));
         bench.cut("m1").await;
         let one = bench.planned(|spec| spec.control_plane.count = 1);
-        let told = bench.up_to(&one).await.unwrap_err().to_string();
-        assert!(told.contains("m2, m3, no longer in cluster.yaml"), "{told}");
-        assert!(!told.contains("the data is lost"), "{told}");
+        let error = bench.up_to(&one).await.unwrap_err().to_string();
+        assert!(
+            error.contains("m2, m3, no longer in cluster.yaml"),
+            "{error}"
+        );
+        assert!(!error.contains("the data is lost"), "{error}");
         assert_eq!(bench.truth.members().len(), 3);
         let back = bench.up_to(&bench.truth.plan).await;
         assert_eq!(back.unwrap(), Outcome::Changed);
@@ -108,8 +111,8 @@ fn an_unanswered_request_does_not_prove_a_lost_quorum() {
             bench.cut(node).await;
         }
         let is_refused = async |why: &str| {
-            let told = bench.act(Action::Revive("m1".parse().unwrap())).await;
-            assert_fails(told, &[why]);
+            let result = bench.act(Action::Revive("m1".parse().unwrap())).await;
+            assert_fails(result, &[why]);
         };
         let write = |file: &str, text: &str| bench.write("m1", file, text);
         let manifest = "etc/kubernetes/manifests/etcd.yaml";

@@ -25,10 +25,14 @@ fn nodes_are_replaced() {
         assert_ne!(member("m1"), before, "m1 is the old one");
         let leader = bench.truth.leader().unwrap();
         assert_eq!(leader.node, "m2", "m1 did not transfer its leadership");
-        let told = fs::read_to_string(bench.shared("told")).unwrap();
+        let commands = fs::read_to_string(bench.shared("told")).unwrap();
         let drain =
             "set server control-plane/m1 state drain; set server unchecked/m1 state drain\n";
-        assert_eq!(told, drain.repeat(2), "what both load balancers were told");
+        assert_eq!(
+            commands,
+            drain.repeat(2),
+            "what both load balancers were told"
+        );
         assert_healthy(&bench, "a node was replaced").await;
         bench.replace("w1").await.unwrap();
         assert_eq!(bench.truth.cluster(), cluster);
@@ -101,8 +105,8 @@ fn a_node_is_not_replaced_without_a_boot_image() {
         let bench = Bench::new(1, 1).founded().await;
         let lost = lost_image();
         let (site, w1) = (bench.site(), "w1".parse().unwrap());
-        let told = Box::pin(replace(&site, &lost, &w1)).await;
-        assert_fails(told, &["`regent up`"]);
+        let result = Box::pin(replace(&site, &lost, &w1)).await;
+        assert_fails(result, &["`regent up`"]);
         drop(site);
         assert_healthy(&bench, "a refusal").await;
     });
@@ -124,8 +128,8 @@ fn a_replacement_is_killed() {
             let labels = &bench.truth.object(object)["metadata"]["labels"];
             assert_eq!(labels["disk"], "ssd");
         };
-        let told = bench.killed_at(20, bench.replace("m2")).await;
-        assert!(told.is_none(), "done before: {told:?}");
+        let result = bench.killed_at(20, bench.replace("m2")).await;
+        assert!(result.is_none(), "done before: {result:?}");
         goes_on().await;
         let gone = poll_every(10, || !bench.truth.nodes().contains(&m2));
         kill_when(gone, bench.replace("m2")).await;

@@ -34,8 +34,8 @@ fn secrets_have_one_key() {
         assert_eq!(key("m1"), drawn);
         lose("m1");
         lose("m2");
-        let told = bench.up().await.unwrap_err();
-        assert!(matches!(told, ReconcileError::Refused(_)), "{told:?}");
+        let error = bench.up().await.unwrap_err();
+        assert!(matches!(error, ReconcileError::Refused(_)), "{error:?}");
         assert_eq!(bench.truth.members().len(), 2);
     });
 }

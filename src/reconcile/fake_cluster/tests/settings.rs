@@ -42,9 +42,9 @@ fn flags_and_encryption_come_node_by_node() {
             .zip(&after)
             .filter(|(old, new)| old.id == new.id);
         assert_eq!((after.len(), same.count()), (3, 0));
-        let told = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
-        let told = bench.truth.object(told)["data"]["ClusterConfiguration"].to_string();
-        assert!(told.contains("scheduler:\\n  extraArgs:"), "{told}");
+        let path = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+        let stored = bench.truth.object(path)["data"]["ClusterConfiguration"].to_string();
+        assert!(stored.contains("scheduler:\\n  extraArgs:"), "{stored}");
         assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Unchanged);
         assert_fails(bench.up_to(&bench.truth.plan).await, &["secretbox → none"]);
     });
@@ -61,12 +61,12 @@ fn only_rejected_manifests_are_reported() {
             file("1.yaml", "kind: Later\n"),
             file("app (2).yaml", "kind: Namespace\n---\nkind: Mistake\n"),
         ];
-        let told = bench.up_to(&plan).await.unwrap_err().to_string();
+        let error = bench.up_to(&plan).await.unwrap_err().to_string();
         let mistake = "error when creating \"app (2).yaml\": Mistake \"a\" is invalid";
-        assert!(told.starts_with("manifests: app (2).yaml:3: "), "{told}");
+        assert!(error.starts_with("manifests: app (2).yaml:3: "), "{error}");
         assert!(
-            told.ends_with(mistake) && !told.contains("1.yaml"),
-            "{told}"
+            error.ends_with(mistake) && !error.contains("1.yaml"),
+            "{error}"
         );
         plan.manifests.pop();
         assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Changed);

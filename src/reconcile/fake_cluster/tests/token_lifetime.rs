@@ -48,8 +48,9 @@ fn pod(name: &str, phase: &str, seconds: i64) -> Value {
     })
 }
 
+/// SA-KEY-WAIT
 #[test]
-fn case_sa_key_wait() {
+fn the_old_key_outlives_the_longest_token() {
     on_threads(async || {
         let bench = rotated(71).await;
         let calico = pod("calico-node", "Running", 86400);

@@ -29,10 +29,10 @@ fn service_account_key_rotation() {
         assert_eq!((signed.key, signed.old_until.is_some()), (2, true));
         let numbers = |node: &str| -> Vec<String> {
             let text = bench.read(node, key);
-            let told = text
+            let found = text
                 .lines()
                 .filter_map(|line| line.strip_prefix("regent: key "));
-            told.map(str::to_owned).collect()
+            found.map(str::to_owned).collect()
         };
         assert_eq!(["m1", "m2"].map(numbers), [["2", "1"], ["2", "1"]]);
         // Lost public keys are all regenerated: an API server rejects tokens whose public key it lacks.

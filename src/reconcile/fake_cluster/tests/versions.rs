@@ -52,7 +52,7 @@ fn an_upgrade_recreates_every_node() {
         let (mut commands, mut kills) = (60, 0);
         loop {
             match bench.killed_at(commands, bench.up_to(&newer)).await {
-                Some(told) => break assert_eq!(told.unwrap(), Outcome::Changed),
+                Some(result) => break assert_eq!(result.unwrap(), Outcome::Changed),
                 None => (commands, kills) = (commands + 80, kills + 1),
             }
         }
@@ -108,13 +108,16 @@ async fn are_refused_first(bench: &Bench, newer: &Plan) {
     );
     fs::write(bench.shared("requested"), requested).unwrap();
     fs::write(bench.shared("alone"), "m2").unwrap();
-    let seen = bench.refusals(newer).await;
-    let told: Vec<_> = seen.iter().map(ToString::to_string).collect();
-    assert!(told[0].contains("written through it: spare"), "{told:?}");
-    assert!(told[1].contains("again: default/alone"), "{told:?}");
+    let foreseen = bench.refusals(newer).await;
+    let messages: Vec<_> = foreseen.iter().map(ToString::to_string).collect();
+    assert!(
+        messages[0].contains("written through it: spare"),
+        "{messages:?}"
+    );
+    assert!(messages[1].contains("again: default/alone"), "{messages:?}");
     let refused = bench.up_to(newer).await;
     assert!(
-        matches!(&refused, Err(ReconcileError::Refused(refusals)) if *refusals == seen),
+        matches!(&refused, Err(ReconcileError::Refused(refusals)) if *refusals == foreseen),
         "{refused:?}"
     );
     assert_eq!(bench.steps(), [].into());
@@ -135,7 +138,7 @@ fn an_in_place_upgrade_keeps_every_node() {
         let mut commands = 1;
         loop {
             match bench.killed_at(commands, bench.up_to(&newer)).await {
-                Some(told) => break assert_eq!(told.unwrap(), Outcome::Changed),
+                Some(result) => break assert_eq!(result.unwrap(), Outcome::Changed),
                 None => commands += 7,
             }
         }
@@ -169,10 +172,10 @@ async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
     // An image that the node needs in any version is lost.
     fs::write(&images, "").unwrap();
     for versions in [[&old, &old, &old], [&new, &old, &old]] {
-        let told = bench.up_to(newer).await.unwrap_err().to_string();
+        let error = bench.up_to(newer).await.unwrap_err().to_string();
         assert!(
-            told.starts_with("m2: ") && told.contains("no space left"),
-            "{told}"
+            error.starts_with("m2: ") && error.contains("no space left"),
+            "{error}"
         );
         let kubelet = |node: &str| bench.truth.kubelet(&node.parse().unwrap());
         assert_eq!(["m1", "m2", "m3"].map(kubelet).each_ref(), versions);
@@ -268,7 +271,7 @@ fn another_image_comes_node_by_node() {
         assert_eq!(old(&bench), ["lb1"]);
         assert_eq!(bench.truth.members().len(), 3);
         bench.steps();
-        let told = bench.renew().await.unwrap();
-        assert_eq!(told, Outcome::Unchanged, "{:?}", bench.steps());
+        let outcome = bench.renew().await.unwrap();
+        assert_eq!(outcome, Outcome::Unchanged, "{:?}", bench.steps());
     });
 }

@@ -110,9 +110,9 @@ fn a_scheduler_that_does_not_run_is_missing() {
     );
 }
 
-/// Every node has just booted after a power cut, and the API still shows the old state.
+/// STALE: Every node has just booted after a power cut, and the API still shows the old state.
 #[test]
-fn case_stale() {
+fn stale_status_is_not_trusted() {
     let mut cluster = healthy();
     let nodes = cluster.0.nodes.clone();
     for node in &nodes {
@@ -291,12 +291,12 @@ fn two_address_holders_get_a_hint_about_vrrp() {
         guest(&mut cluster.1, node).endpoint = true;
     }
     let missing = missing(&cluster).join("\n");
-    let told = [
+    let parts = [
         "load balancer: more than one node holds",
         ": lb1, m1; they",
         "VRRP",
     ];
-    assert!(told.iter().all(|told| missing.contains(told)), "{missing}");
+    assert!(parts.iter().all(|it| missing.contains(it)), "{missing}");
 }
 
 #[test]

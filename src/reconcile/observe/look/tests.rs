@@ -32,8 +32,8 @@ fn a_member_that_would_bootstrap_is_incomplete() {
         read(&text, &node("m1"), CLOCK).kubeadm.stage(&node("m1"))
     };
     assert_eq!(stage(""), Stage::Partial);
-    let told = format!("manifests/etcd.yaml:{EXISTING}\n");
-    assert_eq!(stage(&told), Stage::Whole);
+    let line = format!("manifests/etcd.yaml:{EXISTING}\n");
+    assert_eq!(stage(&line), Stage::Whole);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_balancer_reports_its_servers() {
 /// Otherwise its kubelet would be restarted again and again, to point that file at the new endpoint.
 #[test]
 fn a_workers_copy_of_admin_conf_is_ignored() {
-    let said = "admin.conf:    server: https://198.18.0.21:6443\nkubelet.conf:  server: https://198.18.0.10:6443\n";
-    let named = read(said, &node("w1"), CLOCK).kubeconfigs;
+    let output = "admin.conf:    server: https://198.18.0.21:6443\nkubelet.conf:  server: https://198.18.0.10:6443\n";
+    let named = read(output, &node("w1"), CLOCK).kubeconfigs;
     assert_eq!(Vec::from_iter(named.keys()), ["kubelet.conf"]);
 }

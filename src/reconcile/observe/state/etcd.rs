@@ -37,8 +37,9 @@ impl Etcd {
 
     /// Whether a member answers.
     pub fn answers(&self, member: &Member) -> bool {
-        let said = |status: &MemberStatus| status.id == member.id && status.cluster == self.cluster;
-        self.statuses.values().any(said)
+        let is_own =
+            |status: &MemberStatus| status.id == member.id && status.cluster == self.cluster;
+        self.statuses.values().any(is_own)
     }
 
     /// Whether a node's member answers and accepts membership changes. A learner rejects them.

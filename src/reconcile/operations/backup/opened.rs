@@ -337,9 +337,9 @@ fn decrypted(
     match output.status.success() {
         true => Ok(output.stdout),
         false => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let line = said.lines().find(|line| line.starts_with("age: error"));
-            Err(sealed_by(line.unwrap_or(&said).trim().to_owned()))
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let line = stderr.lines().find(|line| line.starts_with("age: error"));
+            Err(sealed_by(line.unwrap_or(&stderr).trim().to_owned()))
         }
     }
 }

@@ -110,7 +110,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
         Some(*node)
     };
     let signers: Vec<_> = KEY_HOLDERS.into_iter().filter_map(furthest).collect();
-    let told = |old_trusted| Authorities {
+    let result = |old_trusted| Authorities {
         new: signers
             .iter()
             .flat_map(|node| authorities(node))
@@ -127,11 +127,11 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
         // This also runs on the second call: nodes that joined in between have certificates from the old CAs.
         reissue_certificates(site, &signers).await?;
         if !stages.contains(&Stage::Reissued) {
-            return Ok(told(true));
+            return Ok(result(true));
         }
     }
     match &*trust(site).await? {
-        [] => Ok(told(false)),
+        [] => Ok(result(false)),
         silent => {
             let silent: Vec<_> = silent.iter().map(NodeName::as_str).collect();
             Err(refused(
@@ -160,8 +160,8 @@ enum Stage {
 
 async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
     let script = STAGE.with([&next_directory(site), marker_ca(node)]);
-    let said = run_script(site, &node.name, script).await?;
-    Ok(match said.trim() {
+    let output = run_script(site, &node.name, script).await?;
+    Ok(match output.trim() {
         "trusted" => Stage::Trusted,
         "shown" => Stage::Reissued,
         "drawn" => Stage::Generated,

@@ -25,8 +25,8 @@ pub(super) struct SigningKey {
 pub(super) fn keys(text: &str) -> Vec<SigningKey> {
     let (mut keys, mut number, mut pem) = (Vec::new(), 1, String::new());
     for line in text.lines() {
-        if let Some(told) = line.strip_prefix(NUMBER) {
-            number = told.parse().unwrap_or(1);
+        if let Some(digits) = line.strip_prefix(NUMBER) {
+            number = digits.parse().unwrap_or(1);
             continue;
         }
         let _ = writeln!(pem, "{line}");

@@ -62,8 +62,8 @@ pub(crate) async fn trust(site: &Site) -> Result<Vec<NodeName>, ReconcileError> 
 async fn leader_last(site: &Site) -> Vec<&NodePlan> {
     let mut nodes: Vec<_> = site.plan.nodes_with(NodeRole::Etcd).collect();
     if !nodes.is_empty() {
-        let seen = observe_etcd(site, &[]).await;
-        nodes.sort_by_key(|node| seen.is_led_by(node));
+        let etcd = observe_etcd(site, &[]).await;
+        nodes.sort_by_key(|node| etcd.is_led_by(node));
     }
     nodes
 }

@@ -35,8 +35,8 @@ pub(crate) async fn obstacles(
             ));
         }
     }
-    let seen = api_obstacles(&servers, wanted, removed_apis).await?;
-    Ok([seen, static_pod_copies(now, wanted).await?].concat())
+    let of_api = api_obstacles(&servers, wanted, removed_apis).await?;
+    Ok([of_api, static_pod_copies(now, wanted).await?].concat())
 }
 
 /// The refusals of an upgrade or a downgrade, from the nodes that answer now. The others are repaired before the
@@ -67,12 +67,12 @@ pub(crate) async fn obstacles_now(
         server.ready().await.then_some(server)
     });
     let servers: Vec<_> = on_nodes(servers).await.into_iter().flatten().collect();
-    let seen = api_obstacles(&servers, wanted, removed_apis).await;
+    let of_api = api_obstacles(&servers, wanted, removed_apis).await;
     let etcd = etcd_patch::refusals(site, now, wanted).await;
     let runtimes = in_place::runtime_refusals(site, now, wanted).await;
     let copies = static_pod_copies(site, wanted).await;
-    let [seen, copies] = [seen, copies].map(Result::unwrap_or_default);
-    [seen, copies, etcd, runtimes].concat()
+    let [of_api, copies] = [of_api, copies].map(Result::unwrap_or_default);
+    [of_api, copies, etcd, runtimes].concat()
 }
 
 const COPIES: ScriptFile = script_file!("../../scripts/list-static-pod-copies.sh");
@@ -105,10 +105,10 @@ async fn downgrade_refusal(
 ) -> Option<Refusal> {
     let name = &node.name;
     let command = site.node(name)?.script(VERSIONS.plain());
-    let said = command.deadline(ASK).run().await;
-    let said = said.unwrap_or_default();
-    let versions = said.split_whitespace().filter_map(KubernetesVersion::any);
-    let (has, mend) = match versions.max() {
+    let output = command.deadline(ASK).run().await;
+    let output = output.unwrap_or_default();
+    let versions = output.split_whitespace().filter_map(KubernetesVersion::any);
+    let (has, fix) = match versions.max() {
         Some(own) if own > wanted.kubernetes => (
             format!("it already runs Kubernetes {own}"),
             format!("set {own} or a later version in cluster.yaml"),
@@ -122,7 +122,7 @@ async fn downgrade_refusal(
     let problem =
         format!("{has}; kubeadm cannot downgrade a node, and regent does not recreate a server");
     let fix = format!(
-        "nothing was changed; {mend}; or remove `{name}` from cluster.yaml to take it out of the cluster"
+        "nothing was changed; {fix}; or remove `{name}` from cluster.yaml to take it out of the cluster"
     );
     Some(Refusal::on(name, problem, fix))
 }
@@ -185,16 +185,16 @@ fn too_old(nodes: &[NodeStatus], plan: &Plan) -> Vec<Refusal> {
 const MAX_NAMED: usize = 5;
 
 fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
-    let mut seen = format!(
+    let mut problem = format!(
         "clients use {api}, which Kubernetes 1.{} does not serve",
         api.removed
     );
     if !written.is_empty() {
-        seen += &format!("; written through it: {}", abridged(written, MAX_NAMED));
+        problem += &format!("; written through it: {}", abridged(written, MAX_NAMED));
     }
     let fix = "move the clients to a later version of that API, then run `regent up --accept-removed-apis` (API servers \
      report the old requests until they restart)";
-    Refusal::of_cluster(seen, fix)
+    Refusal::of_cluster(problem, fix)
 }
 
 /// Members that have just started answer within this.
@@ -209,16 +209,16 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
         return None;
     }
     let answered = wait::until(ETCD_TIMEOUT, Duration::from_secs(1), async || {
-        let seen = observe_etcd(site, &[]).await;
-        (!seen.statuses.is_empty()).then_some(seen).ok_or(())
+        let state = observe_etcd(site, &[]).await;
+        (!state.statuses.is_empty()).then_some(state).ok_or(())
     });
     // If no member answers, as when a single one failed to start, the cluster version has not risen.
-    let seen = answered.await.ok()?;
+    let state = answered.await.ok()?;
     // The cluster version rises only after every member has reported its own.
-    if !seen.silent().is_empty() {
+    if !state.silent().is_empty() {
         return None;
     }
-    let members = seen.statuses.values().map(|status| &*status.version);
+    let members = state.statuses.values().map(|status| &*status.version);
     let earliest = members.filter_map(minor).min();
     let (major, minor) = earliest.filter(|members| Some(members) > minor(etcd).as_ref())?;
     let problem = format!(
@@ -249,12 +249,12 @@ mod tests {
             removed: 37,
         };
         let written = |count: usize| -> Vec<_> { (0..count).map(|i| format!("c{i}")).collect() };
-        let said = |count| in_use(&api, &written(count)).seen;
+        let problem = |count| in_use(&api, &written(count)).seen;
         let used = "clients use servicecidrs of networking.k8s.io/v1beta1, which Kubernetes 1.37 does not serve";
-        assert_eq!(said(0), used);
-        assert_eq!(said(2), format!("{used}; written through it: c0, c1"));
-        assert!(said(5).ends_with("c3, c4"));
-        assert!(said(7).ends_with("c4 and 2 more"));
+        assert_eq!(problem(0), used);
+        assert_eq!(problem(2), format!("{used}; written through it: c0, c1"));
+        assert!(problem(5).ends_with("c3, c4"));
+        assert!(problem(7).ends_with("c4 and 2 more"));
     }
 
     #[test]
@@ -267,10 +267,10 @@ mod tests {
         ];
         let wanted = crate::operations::upgrade::tests::of;
         assert_eq!(too_old(&nodes, &wanted("1.36.3")), []);
-        let told = too_old(&nodes, &wanted("1.37.2"));
-        let told: Vec<_> = told.iter().map(ToString::to_string).collect();
+        let refusals = too_old(&nodes, &wanted("1.37.2"));
+        let refusals: Vec<_> = refusals.iter().map(ToString::to_string).collect();
         assert_eq!(
-            told,
+            refusals,
             [
                 "the kubelet of oldest is v1.33.9, but Kubernetes 1.37.2 needs 1.34 or later; upgrade that node, \
                  which is not in cluster.yaml; or run `regent kubectl delete node oldest` if it is gone"

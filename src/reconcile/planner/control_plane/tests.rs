@@ -37,9 +37,9 @@ fn a_member_may_be_down_only_if_the_others_are_a_quorum_of_all() {
     assert_eq!(missed(1, &[]), Ok(()));
 }
 
-/// Decisions follow from kubeadm's files, not from a marker that regent wrote.
+/// MARK: Decisions follow from kubeadm's files, not from a marker that regent wrote.
 #[test]
-fn case_mark() {
+fn an_interrupted_init_keeps_the_keys_and_the_data() {
     // `init` finished, but regent did not fetch the kubeconfig.
     let (plan, mut observed) = cluster(1, 1);
     observed.kubeconfig = Kubeconfig::Missing;
@@ -94,9 +94,9 @@ fn case_mark() {
     );
 }
 
-/// The host died between m2's promotion and the end of its kubeadm: two voters, and m2 is needed.
+/// MARK-2: The host died between m2's promotion and the end of its kubeadm: two voters, and m2 is needed.
 #[test]
-fn case_mark_2() {
+fn an_interrupted_second_join_keeps_both_members() {
     let (plan, mut observed) = cluster(2, 0);
     observed.domains.insert(name("m2"), DomainState::Off);
     observed.nodes.remove(&name("m2"));
@@ -188,8 +188,9 @@ fn a_lost_node_cannot_come_back_with_its_data() {
     assert_eq!(actions(&plan, &observed), ["await API"]);
 }
 
+/// LOST-DISK
 #[test]
-fn case_lost_disk() {
+fn a_node_that_lost_its_disk_joins_again() {
     let (plan, mut observed) = cluster(3, 2);
     blank(&mut observed, "m2");
     change(&mut observed, "m2", |guest| guest.configured = None);

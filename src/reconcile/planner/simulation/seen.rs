@@ -80,7 +80,7 @@ impl Model {
 
     /// etcd as its members report it.
     fn see_etcd(&self, state: &State) -> Etcd {
-        let said = state.machines.iter().filter_map(|(name, machine)| {
+        let answers = state.machines.iter().filter_map(|(name, machine)| {
             let data = machine.data.filter(|_| starts_etcd(machine))?;
             let mut list = MemberList {
                 cluster: state.cluster,
@@ -113,7 +113,7 @@ impl Model {
                 agreed: agreed.then_some(list),
             })
         });
-        merge_answers(said.collect())
+        merge_answers(answers.collect())
     }
 
     fn see_node(&self, machine: &Machine) -> Inside {

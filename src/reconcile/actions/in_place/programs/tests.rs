@@ -62,9 +62,9 @@ impl Server {
     }
 }
 
-/// Runs the real scripts without dpkg, as on the RHEL family.
+/// NO-DPKG: Runs the real scripts without dpkg, as on the RHEL family.
 #[test]
-fn case_no_dpkg() {
+fn binaries_are_replaced_without_dpkg() {
     let server = Server::new("rocky");
     server.upgrade_to("new");
     assert_eq!(server.kubelets(), ["new", "old"]);

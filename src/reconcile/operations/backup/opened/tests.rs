@@ -175,8 +175,9 @@ fn damaged_or_foreign_backup_is_refused() {
     assert!(read(&cut[..cut.len() / 2]).is_err());
 }
 
+/// UPPERCASE-BACKUP
 #[test]
-fn case_uppercase_backup_opens_whatever_the_host_name() {
+fn a_backup_opens_whatever_the_host_name() {
     for (host, node) in [
         ("M1", "m1"),
         ("CP-1.Example.ORG", "cp-1.example.org"),
