@@ -20,9 +20,16 @@ fn types(host: &Servers, script: &str) -> Result<String> {
     host.on(1, &format!("runuser --login ada --command {script}"))
 }
 
+/// The helper that writes a machine's profile may not read the store.
 #[track_caller]
 fn apparmor_denied_nothing(host: &Servers) -> Result {
-    equal(host.on(1, "dmesg | grep 'apparmor=.DENIED' || true")?, "")
+    equal(
+        host.on(
+            1,
+            "dmesg | grep 'apparmor=.DENIED' | grep -v virt-aa-helper || true",
+        )?,
+        "",
+    )
 }
 
 pub fn a_workstation_boots(workspace: &Workspace) -> Result<Servers> {
@@ -128,6 +135,7 @@ pub fn the_ci_example_gives_pods_dns(host: &Servers) -> Result {
 pub fn libvirt_starts_a_kvm_domain_under_apparmor(host: &Servers) -> Result {
     const PRIVATE: &str =
         "qemu:///system?socket=/var/lib/regent/labs/kvm/libvirt/run/libvirt/libvirt-sock";
+    host.on(1, include_str!("../../examples/system-libvirt.sh"))?;
     let pause = include_str!("workstation/pause.sh");
     for (hypervisor, uri) in [
         ("driver: auto", PRIVATE),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use camino::Utf8PathBuf;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use regent_model::config::Connect;
 use regent_model::event::Events;
 use regent_model::name::{ClusterName, NodeName};
 use regent_model::plan::render::libvirt::{self as render, Accelerator};
@@ -28,6 +29,9 @@ pub(super) struct Hypervisor(Arc<Inner>);
 
 /// The capacity of the event channel: a few events for each of a dozen nodes.
 const CHANGES: usize = 256;
+
+/// libvirt keeps a network's MAC addresses here, but creates the directory only for one with DHCP or DNS.
+const MAC_DIRECTORY: &str = "/var/lib/libvirt/dnsmasq";
 
 /// Connects to the libvirt that runs a lab's nodes.
 pub(in crate::provider) async fn connect(
@@ -71,6 +75,13 @@ impl Provider for Hypervisor {
             let lab = &inner.place.id;
             let document = render::network(Some(lab), network)
                 .map_err(ProviderError::xml("writing", &network.name))?;
+            if matches!(inner.plan.connect, Connect::Uri(_)) {
+                std::fs::create_dir_all(MAC_DIRECTORY).map_err(ProviderError::io(
+                    &network.name,
+                    "creating",
+                    MAC_DIRECTORY,
+                ))?;
+            }
             inner.libvirt.ensure_network(lab, &network.name, &document)
         })
         .boxed()
