@@ -17,7 +17,9 @@ pub struct Late<E = String> {
 /// Paces a loop that has more ways out than [`until`] offers: `while is_busy()? && wait.again().await {}`.
 #[derive(Debug, Clone, Copy)]
 pub struct Wait {
+    /// On the clock that a test can pause.
     began: Instant,
+    began_in_real_time: Instant,
     limit: Duration,
     pause: Duration,
 }
@@ -25,9 +27,9 @@ pub struct Wait {
 impl Wait {
     /// Starts the clock.
     pub fn new(limit: Duration, pause: Duration) -> Self {
-        let began = node_time::now();
         Self {
-            began,
+            began: node_time::now(),
+            began_in_real_time: Instant::now(),
             limit,
             pause,
         }
@@ -44,7 +46,7 @@ impl Wait {
 
     /// Like [`again`](Self::again), for a wait that concerns this host.
     pub fn again_blocking(&self) -> bool {
-        let has_time = self.began.elapsed() < self.limit;
+        let has_time = self.began_in_real_time.elapsed() < self.limit;
         if has_time {
             std::thread::sleep(self.pause);
         }

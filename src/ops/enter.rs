@@ -217,7 +217,7 @@ pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsE
         // No node depends on an image without a root.
         Some(_) | None => {
             let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
-            lab.boots(image, Some(&lock_file))?;
+            lab.record_initial_image(image, Some(&lock_file))?;
         }
     }
     let record = lab.record();

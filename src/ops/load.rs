@@ -83,7 +83,7 @@ fn fetch_and_import(
             let mut plan = site.plan.clone();
             plan.images.extend(archives.iter().cloned());
             drop_superseded(&mut plan.images, directory);
-            site.lab.came_to(&plan)?;
+            site.lab.record_applied_plan(&plan)?;
         }
         if imports.done.is_empty() || !imports.failed.is_empty() {
             let failures = imports.failed.iter().map(|error| chain(error));
@@ -123,7 +123,7 @@ pub(crate) fn forget(session: &Session, images: &[String]) -> Result<Vec<String>
     plan.images.retain(|archive| {
         !is_in(archive, &directory) || !images.iter().any(|it| archive.names.contains(it))
     });
-    lab.came_to(&plan)?;
+    lab.record_applied_plan(&plan)?;
     sweep(&directory, &lab.record())?;
     // An archive's other images go with it.
     let left = names(&loaded(&plan, lab.paths()));

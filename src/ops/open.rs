@@ -62,7 +62,7 @@ impl Opened {
     /// # Errors
     /// When this process does not hold the lab, or can no longer find it.
     pub fn reach(&mut self, wanted: &Plan) -> Result<(), OpsError> {
-        if self.lab.will_reach(wanted)?
+        if self.lab.record_reachable(wanted)?
             && let Some(lab) = self.lab.again()?
         {
             self.lab = Arc::new(lab);

@@ -118,7 +118,7 @@ fn impossible_changes(
 /// Brings the cluster to the site's plan, and records that plan as the final one.
 pub(super) async fn finish(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
     let outcome = bring(run).await?;
-    run.site.lab.brought_to(&run.site.plan)?;
+    run.site.lab.record_final_plan(&run.site.plan)?;
     Ok(outcome)
 }
 
@@ -146,7 +146,7 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErro
     if site.plan.endpoint == Endpoint::None {
         endpoint::forget_saved(site)?;
     }
-    site.lab.came_to(&site.plan)?;
+    site.lab.record_applied_plan(&site.plan)?;
     Ok(outcome)
 }
 

@@ -254,7 +254,7 @@ async fn save(site: &Site) -> Result<String> {
     machine.script(script).run().await?;
     let memory = machine.script(MEMORY).run().await?;
     // Record the plan as applied, as `up` would.
-    site.lab.brought_to(&site.plan)?;
+    site.lab.record_final_plan(&site.plan)?;
     let store = site.lab.paths().state().join("store");
     ops::save(site, &store, &SNAPSHOT.parse()?).await?;
     let now: i64 = machine.script("date +%s").run().await?.trim().parse()?;

@@ -57,7 +57,7 @@ pub(in crate::ops) fn screen_up(
             && let Ok(preview) = Box::pin(reconcile::preview(&site, wanted, progress)).await
         {
             if may_be_done && preview.rounds.is_empty() && preview.refusals.is_empty() {
-                site.lab.brought_to(wanted)?;
+                site.lab.record_final_plan(wanted)?;
                 return Ok(Screened::Unchanged);
             }
             (operations, planners) = (of_preview(&preview), preview.refusals);

@@ -77,7 +77,7 @@ pub(super) fn forget(
         wanted.is_some_and(|wanted| known.any(|known| address(known) != address(wanted)))
     };
     if !servers.is_empty() || lost.iter().any(has_moved) {
-        lab.machines_are_gone(&lost, wanted)?;
+        lab.forget_servers(&lost, wanted)?;
     }
     if !servers.is_empty() {
         session.events.warn(format!(

@@ -281,13 +281,12 @@ fn archive(
         found => found,
     };
     let Some(path) = path.filter(|path| path.exists()) else {
-        return Err(ReconcileError::Refused(vec![Refusal {
-            node: None,
-            seen: format!(
+        return Err(ReconcileError::refused(
+            format!(
                 "etcd's members must be patched to {via} first, and the store does not have that image"
             ),
-            mend: "run `regent up`, which builds it; then run this command again".to_owned(),
-        }]));
+            "run `regent up`, which builds it; then run this command again",
+        ));
     };
     upgrade::archive(&path, &PatchImage(via).reference())
 }
@@ -333,11 +332,11 @@ async fn patch_member(
         None => Err("etcd has no quorum, or does not list the member".to_owned()),
     };
     may_restart.map_err(|why| {
-        ReconcileError::Refused(vec![Refusal {
-            node: Some(name.clone()),
-            seen: format!("cannot restart its etcd member with {via}: {why}"),
-            mend: "run `regent up`, which repairs the other members and resumes".to_owned(),
-        }])
+        ReconcileError::refused_on(
+            name,
+            format!("cannot restart its etcd member with {via}: {why}"),
+            "run `regent up`, which repairs the other members and resumes",
+        )
     })?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     let timeout = Capabilities::of(&site.plan).timeouts.api_start;

@@ -239,7 +239,7 @@ pub(crate) async fn set_aside(
             "{node}: a new node replaces it; its old disk is kept in {disk}"
         ));
     }
-    site.lab.fault_reverted(node, None)?;
+    site.lab.forget_fault(node, None)?;
     Ok(())
 }
 

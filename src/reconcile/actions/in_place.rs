@@ -208,11 +208,11 @@ async fn check_space_for_copy(site: &Site, name: &NodeName) -> Result<(), Reconc
     if room.status == 0 {
         return Ok(());
     }
-    Err(ReconcileError::Refused(vec![Refusal {
-        node: Some(name.clone()),
-        seen: String::from_utf8_lossy(&room.stderr).trim().to_owned(),
-        mend: "free some disk space on the node, then run `regent up` to resume".to_owned(),
-    }]))
+    Err(ReconcileError::refused_on(
+        name,
+        String::from_utf8_lossy(&room.stderr).trim().to_owned(),
+        "free some disk space on the node, then run `regent up` to resume",
+    ))
 }
 
 /// Stops the node's components, puts the new version in place and starts them. In this order, kubelet never talks to an

@@ -181,7 +181,7 @@ pub(crate) async fn remove(
             "{node} now belongs to another cluster, so regent leaves it unchanged"
         ));
         site.provider.disown(node);
-        site.lab.fault_reverted(node, None)?;
+        site.lab.forget_fault(node, None)?;
         return Ok(());
     }
     // An adopted node leaves the cluster, but keeps etcd's data.
@@ -213,7 +213,7 @@ pub(crate) async fn remove(
     let is_there = |next: &NodePlan| was.as_ref().is_some_and(|was| was.address == next.address);
     let comes_back = next.is_some_and(is_there);
     site.provider.remove_node(node, comes_back).await?;
-    site.lab.fault_reverted(node, None)?;
+    site.lab.forget_fault(node, None)?;
     if let Some(plan) =
         was.filter(|plan| !plan.kind().is_installed_by_regent() && plan.has_member())
     {

@@ -313,7 +313,7 @@ pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
         match plan.node(&name) {
             // Its host node has yet to join.
             None if converted.as_ref() == Some(&name) => {}
-            None => site.lab.given_back(&name)?,
+            None => site.lab.forget_settings(&name)?,
             Some(node) if apply(site, &kubernetes, &name).await? => {
                 registered.push((node, settings.added));
             }

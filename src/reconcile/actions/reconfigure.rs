@@ -21,12 +21,12 @@ use regent_store::image::NodeImage;
 use serde_json::{Value, json};
 
 use self::render::Rendering;
+use crate::ReconcileError;
 use crate::actions::encryption;
 use crate::actions::in_place::{merge, programs, static_pods};
 use crate::actions::restart::{clear_staging, components, stage, staged};
 use crate::lookup::{holds, planned, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
-use crate::{ReconcileError, Refusal};
 
 const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
@@ -105,13 +105,13 @@ async fn provide_secrets_key(site: &Site, node: &NodePlan) -> Result<(), Reconci
 }
 
 fn refused(node: &NodePlan, problem: String, fix: &str) -> ReconcileError {
-    ReconcileError::Refused(vec![Refusal {
-        node: Some(node.name.clone()),
-        seen: problem,
-        mend: format!(
+    ReconcileError::refused_on(
+        &node.name,
+        problem,
+        format!(
             "the node is unchanged; {fix} and run `regent up`, or undo the change with `regent rollback`"
         ),
-    }])
+    )
 }
 
 /// Adds the files of `kubeadm.files` that differ on the node.

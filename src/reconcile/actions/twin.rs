@@ -21,7 +21,7 @@ pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
         let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));
         if let Some(own) = own {
             // kubeadm would also taint a control-plane node again.
-            site.lab.will_bear(&own.name, node.into())?;
+            site.lab.record_settings(&own.name, node.into())?;
         }
         if own.is_none_or(|own| own.name.as_str() != name) {
             retry(|| kubernetes.delete_node(&name)).await?;

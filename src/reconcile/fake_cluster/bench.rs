@@ -255,13 +255,13 @@ impl Bench {
         let mut site = self.site();
         site.plan.clone_from(plan);
         let image = self.image(&site);
-        site.lab.boots(&image, None).unwrap();
+        site.lab.record_initial_image(&image, None).unwrap();
         let run = Reconciler::new(&site, &image);
         for round in planner::preview(&site.plan, None, &ObservedState::default()) {
             let acts = round.iter().map(|action| run.act(action));
             try_join_all(acts).await.unwrap();
         }
-        site.lab.brought_to(&site.plan).unwrap();
+        site.lab.record_final_plan(&site.plan).unwrap();
     }
 
     pub(super) async fn replace(&self, node: &str) -> Result<(), ReconcileError> {
@@ -354,7 +354,7 @@ impl Bench {
     async fn bring(&self, site: Site) -> Result<Outcome, ReconcileError> {
         let image = self.image(&site);
         if !site.lab.record().is_upgraded_by(&site.plan) {
-            site.lab.boots(&image, None).unwrap();
+            site.lab.record_initial_image(&image, None).unwrap();
         }
         Box::pin(up(&site, &image, &UpOptions::default())).await
     }

@@ -67,7 +67,7 @@ impl Crowd {
             });
         }
         pool::share_connections(site.plan.workers().map(|node| &site.nodes[&node.name]));
-        site.lab.brought_to(&site.plan).unwrap();
+        site.lab.record_final_plan(&site.plan).unwrap();
         let kubernetes = connect_api(&site).await.unwrap();
         addons::ensure(&site.plan, &kubernetes).await.unwrap();
         Self {

@@ -102,7 +102,7 @@ pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
     let none = || ReconcileError::Mismatch("no control-plane node has a kubeconfig".to_owned());
     let (node, text) = found.ok_or_else(|| lacking.map_or_else(none, Into::into))?;
     control_plane::keep_kubeconfig(site, node, &text)?;
-    site.lab.brought_to(&site.plan)?;
+    site.lab.record_final_plan(&site.plan)?;
     preview(site, &site.plan, ReconcileProgress::default()).await
 }
 

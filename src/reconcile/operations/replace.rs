@@ -57,7 +57,7 @@ pub async fn replace(
     step.plan.images.extend(images);
     clean_up_on_error(site, Box::pin(recreate(&step, image, nodes)).await).await?;
     // An unfinished upgrade stays on record, and can still be rolled back.
-    Ok(site.lab.came_to(&site.plan)?)
+    Ok(site.lab.record_applied_plan(&site.plan)?)
 }
 
 /// What [`replace`] would do and refuse. Changes nothing.

@@ -99,7 +99,7 @@ async fn carry_out(
                 Box::pin(preflight::require_with(site, request, refusals)).await?;
                 Box::pin(in_place::try_new_version(site, &before, image)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
-                site.lab.begins_from(&as_it_is.plan)?;
+                site.lab.record_initial_plan(&as_it_is.plan)?;
             } else if site.plan.hosts().next().is_some() {
                 // Done first: later, the newer version would look like an upgrade by the cluster's owner, which is
                 // kept.
@@ -114,7 +114,7 @@ async fn carry_out(
     if options.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
         outcome = Outcome::Changed;
     }
-    site.lab.brought_to(&site.plan)?;
+    site.lab.record_final_plan(&site.plan)?;
     Ok(outcome)
 }
 

@@ -40,7 +40,7 @@ const QUICK_REQUEST: Duration = Duration::from_secs(2);
 pub(crate) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
     let lock_file = LockFile::of_store(image.root.parent().unwrap_or(&image.root))?;
     let version = site.plan.kubernetes;
-    Ok(site.lab.upgraded(version, image, &lock_file)?)
+    Ok(site.lab.record_upgrade(version, image, &lock_file)?)
 }
 
 /// True if nodes of version `now` are upgraded in place. kubeadm cannot downgrade, so a downgrade recreates nodes.

@@ -30,7 +30,7 @@ impl Injector<'_> {
                 state: DomainState::Undefined,
                 ..
             })) if self.amid_command => {
-                let reverted = self.site.lab.fault_reverted(node, None);
+                let reverted = self.site.lab.forget_fault(node, None);
                 reverted.map_err(FaultError::from)?;
             }
             reverted => reverted?,

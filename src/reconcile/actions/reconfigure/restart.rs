@@ -14,13 +14,13 @@ use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 use regent_model::wait::{Late, Wait};
 
 use super::{Changes, refused};
+use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
 use crate::actions::restart::{ETCD, STAGING, components, with_staged_files};
 use crate::lookup::{api_server, session};
 use crate::observe::observe_etcd;
 use crate::observe::state::Etcd;
 use crate::operations::rotate;
-use crate::{ReconcileError, Refusal};
 
 /// A component that rejects its settings exits sooner than this.
 const STABLE: Duration = Duration::from_secs(5);
@@ -57,17 +57,17 @@ pub(super) async fn with_new_files(
         Ok(()) => "the node is back at its previous settings".to_owned(),
         Err(still) => format!("the node has its previous files again, but {}", still.last),
     };
-    Err(ReconcileError::Refused(vec![Refusal {
-        node: Some(name.clone()),
-        seen: format!(
+    Err(ReconcileError::refused_on(
+        name,
+        format!(
             "it has not come up {} s after it got the new settings: {}",
             late.after.as_secs(),
             late.last
         ),
-        mend: format!(
+        format!(
             "{state}; correct cluster.yaml and run `regent up`, or undo the change with `regent rollback`"
         ),
-    }]))
+    ))
 }
 
 fn check_quorum_without(etcd: &Etcd, node: &NodePlan) -> Result<(), ReconcileError> {

@@ -120,7 +120,7 @@ fn a_kubelet_that_would_not_start_is_refused_before_etcd_is_patched() {
             plan
         };
         let lab = bench.site().lab;
-        lab.brought_to(&with_a_host_node("1.36")).unwrap();
+        lab.record_final_plan(&with_a_host_node("1.36")).unwrap();
         drop(lab);
 
         let newer = with_a_host_node("1.37");
