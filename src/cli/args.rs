@@ -35,7 +35,7 @@ pub(super) fn output(path: &str) -> io::Result<Utf8PathBuf> {
 #[derive(Debug, Parser)]
 #[command(
     name = "regent",
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("REGENT_COMMIT"), ")"),
     max_term_width = 100,
     help_template = help::template(),
     after_help = "\

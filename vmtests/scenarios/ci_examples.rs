@@ -1,4 +1,4 @@
-//! The files in `examples/ci`.
+//! The files in `examples/ci`, and the release workflow.
 
 use crate::harness::prelude::*;
 use crate::harness::third_party::CACHE;
@@ -6,8 +6,14 @@ use crate::harness::third_party::CACHE;
 /// GitLab's own linter needs a server, so its published schema stands in.
 pub fn the_workflows_pass_their_linters(lab: &Lab) -> Result {
     lab.put("github.yml", include_str!("../../examples/ci/github.yml"))?;
+    lab.put(
+        "release.yml",
+        include_str!("../../.github/workflows/release.yml"),
+    )?;
     lab.put("gitlab.yml", include_str!("../../examples/ci/gitlab.yml"))?;
-    lab.shell(&format!("{CACHE}/ci-linters/bin/actionlint github.yml"))?;
+    lab.shell(&format!(
+        "{CACHE}/ci-linters/bin/actionlint github.yml release.yml"
+    ))?;
     lab.shell(&format!(
         "{CACHE}/ci-linters/bin/check-jsonschema --builtin-schema vendor.gitlab-ci gitlab.yml"
     ))
