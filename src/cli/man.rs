@@ -54,12 +54,14 @@ fn write_pages(directory: &Utf8Path) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
 
     #[test]
     fn nested_commands_get_pages_with_their_flags_and_examples() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap().join("man1");
+        let scratch = TempDir::new();
+        let directory = scratch.join("man1");
         let pages = write_pages(&directory).unwrap();
         assert_eq!(pages, directory.read_dir().unwrap().count());
         let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();

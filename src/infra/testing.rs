@@ -1,10 +1,8 @@
 //! Helpers for this crate's tests.
 
-use std::ops::Deref;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use camino::Utf8Path;
 use regent_model::wait;
 use regent_store::image::NodeImage;
 
@@ -12,23 +10,6 @@ use crate::host::process::ProcessId;
 use crate::lab::holder::first_line;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A temporary directory with a UTF-8 path.
-pub(crate) struct TempDir(tempfile::TempDir);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
-    }
-}
-
-impl Deref for TempDir {
-    type Target = Utf8Path;
-
-    fn deref(&self) -> &Utf8Path {
-        Utf8Path::from_path(self.0.path()).unwrap()
-    }
-}
 
 /// A child process that is killed on drop. Its standard input stays open until then.
 pub(crate) struct Process(Child);

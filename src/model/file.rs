@@ -216,15 +216,15 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::os::unix::net::UnixListener;
 
+    use regent_testing::TempDir;
     use serde::Deserialize;
 
     use super::format::VersionField;
     use super::*;
-    use crate::testing::scratch;
 
     #[test]
     fn directory_removal_is_atomic_and_cleans_up_leftovers() {
-        let (_guard, scratch) = &scratch();
+        let scratch: &Utf8Path = &TempDir::new();
         let path = scratch.join("m1");
         for directory in [&path, &remains(&path)] {
             fs::create_dir_all(directory.join("var")).unwrap();
@@ -237,7 +237,7 @@ mod tests {
     /// Removing only the link would leave the data on the other disk.
     #[test]
     fn a_directory_goes_with_the_link_to_it() {
-        let (_guard, scratch) = &scratch();
+        let scratch: &Utf8Path = &TempDir::new();
         let (link, target) = (scratch.join("m1"), scratch.join("disk"));
         // Both an intact directory and the leftovers of a kill.
         for left in [target.clone(), remains(&target)] {
@@ -262,8 +262,8 @@ mod tests {
 
     #[test]
     fn truncated_or_newer_files_give_an_error_with_the_path() {
-        let scratch = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(scratch.path()).unwrap().join("x.json");
+        let scratch = TempDir::new();
+        let path = scratch.join("x.json");
         assert_eq!(read_versioned::<Known>(&path, &FORMAT).unwrap(), None);
         let value = Known {
             version: 1,
@@ -309,21 +309,21 @@ mod tests {
 
     #[test]
     fn a_file_has_its_mode_and_nothing_is_left_beside_it() {
-        let scratch = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(scratch.path()).unwrap().join("x");
+        let scratch = TempDir::new();
+        let path = scratch.join("x");
         for (content, mode) in [("a", 0o644), ("bc", 0o600)] {
             write_whole(&path, content.as_bytes(), mode).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), content);
             let found = fs::metadata(&path).unwrap().permissions().mode();
             assert_eq!(found & 0o777, mode);
         }
-        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&*scratch).unwrap().count(), 1);
     }
 
     /// `regent backup --out /dev/null` must not replace the device, nor `/dev/stdout`.
     #[test]
     fn devices_and_symlinks_are_not_replaced() {
-        let (_guard, scratch) = &scratch();
+        let scratch: &Utf8Path = &TempDir::new();
         let socket = scratch.join("socket");
         let _bound = UnixListener::bind(&socket).unwrap();
         let to_socket = scratch.join("to-socket");

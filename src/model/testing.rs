@@ -1,8 +1,5 @@
 //! Helpers for this crate's own tests. Those that other crates use too are in [`crate::fixture`].
 
-use camino::Utf8PathBuf;
-use tempfile::TempDir;
-
 use crate::config::{self, ClusterSpec, Diagnostics, Driver, Loaded, Machine};
 use crate::plan::{Plan, derive};
 
@@ -32,11 +29,4 @@ pub(crate) fn assert_refused(keys: &str, reason: &str) {
 /// The plan of a spec that references no files.
 pub(crate) fn plan_of(spec: &ClusterSpec) -> Plan {
     derive::plan(spec, Driver::Lxc, Default::default())
-}
-
-/// A temporary directory, and its path.
-pub(crate) fn scratch() -> (TempDir, Utf8PathBuf) {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().to_owned().try_into().unwrap();
-    (directory, path)
 }

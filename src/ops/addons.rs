@@ -71,13 +71,13 @@ pub(super) fn retain(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<
 mod tests {
     use regent_model::event::Events;
     use regent_model::fixture::planned;
+    use regent_testing::TempDir;
 
     use super::*;
 
     #[test]
     fn collection_keeps_the_images_of_every_plan_until_the_lab_is_gone() {
-        let directory = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(directory.path()).unwrap();
+        let root = &*TempDir::new();
         let store = Store::open(&root.join("store")).unwrap();
         let mut plan = planned(|spec| spec.addons.metrics_server = true);
         let paths = LabPaths::new(root, &plan.cluster);

@@ -223,12 +223,13 @@ fn was_adopted_through(plan: &Plan, through: &Destination) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
 
     #[test]
     fn existing_files_are_not_overwritten_or_mixed_with_patches() {
-        let scratch = tempfile::tempdir().unwrap();
-        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let scratch = &*TempDir::new();
         let (file, directory) = (scratch.join("a.yaml"), scratch.join("a-patches"));
         let new = |patch: &str, text: &str| {
             let description = Description {

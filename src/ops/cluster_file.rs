@@ -268,15 +268,16 @@ fn error_count(diagnostics: &Diagnostics) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::ops::fixture::scratch;
 
     fn read(file: &Utf8Path) -> Result<ClusterFile, ClusterFileError> {
         ClusterFile::read(file, &Machine::default(), |_| Ok(ANY_DRIVER))
     }
 
     fn head_of(text: &str) -> Result<Head, ClusterFileError> {
-        let (_scratch, directory) = scratch(&[("cluster.yaml", text)]);
+        let directory = TempDir::with(&[("cluster.yaml", text)]);
         head(&directory.join("cluster.yaml"))
     }
 
@@ -284,7 +285,7 @@ mod tests {
     fn manifests_are_relative_to_the_file() {
         let text = "apiVersion: regent/v1\nname: demo\nmanifests: apps\n";
         let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
-        let (_scratch, directory) = scratch(&[("cluster.yaml", text), ("apps/a.yaml", map)]);
+        let directory = TempDir::with(&[("cluster.yaml", text), ("apps/a.yaml", map)]);
         let read = read(&directory.join("cluster.yaml")).unwrap();
         assert_eq!(read.plan.manifests, [("a.yaml".to_owned(), map.to_owned())]);
     }
@@ -315,7 +316,7 @@ mod tests {
     #[test]
     fn a_file_can_be_read_without_its_manifests() {
         let text = "apiVersion: regent/v1\nname: demo\nmanifests: nowhere\n";
-        let (_scratch, directory) = scratch(&[("cluster.yaml", text)]);
+        let directory = TempDir::with(&[("cluster.yaml", text)]);
         let file = directory.join("cluster.yaml");
         let alone = ClusterFile::read_alone(&file, &Machine::default(), |_| Ok(ANY_DRIVER));
         assert_eq!(alone.unwrap().plan.manifests, []);
@@ -324,7 +325,7 @@ mod tests {
 
     #[test]
     fn unreadable_files_are_named() {
-        let (_scratch, directory) = scratch(&[]);
+        let directory = TempDir::new();
         let absent = directory.join("cluster.yaml");
         let error = read(&absent).unwrap_err();
         assert_eq!(error.to_string(), format!("cannot read {absent}"));
@@ -354,7 +355,7 @@ mod tests {
     /// Errors in a referenced path or in the file's encoding have a line and a column.
     #[test]
     fn path_and_encoding_errors_have_a_position() {
-        let (_scratch, directory) = scratch(&[]);
+        let directory = TempDir::new();
         let begin = "apiVersion: regent/v1\nname: demo\n";
         for (rest, expected) in [
             (

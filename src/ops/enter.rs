@@ -258,6 +258,7 @@ mod tests {
     use regent_model::config::Versions;
     use regent_model::fixture::planned;
     use regent_store::Store;
+    use regent_testing::TempDir;
 
     use super::*;
     use crate::ops::fixture;
@@ -265,8 +266,7 @@ mod tests {
     /// A node recreated at the old version would not start with a flag of the new one. `sort` stands in for etcd.
     #[test]
     fn an_upgrade_refuses_flags_that_the_old_version_rejects() {
-        let scratch = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(scratch.path()).unwrap();
+        let state = &*TempDir::new();
         let versions: Vec<_> = Versions::known().built.keys().copied().collect();
         let (old, new) = (versions[0], versions[1]);
         let now = planned(|spec| spec.kubernetes = old);
@@ -294,8 +294,7 @@ mod tests {
     /// GC: running nodes keep their overlay lower directories and backing files, whatever the current lock file says.
     #[test]
     fn gc_keeps_images_in_use() {
-        let scratch = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(scratch.path()).unwrap();
+        let state = &*TempDir::new();
         let store = state.join("store");
         let plan = planned(|_| {});
         let paths = LabPaths::new(state, &plan.cluster);

@@ -56,13 +56,13 @@ pub(crate) fn pinned(
 mod tests {
     use regent_infra::lab::fixture::recorded;
     use regent_model::fixture::planned;
+    use regent_testing::TempDir;
 
     use super::*;
 
     /// Chooses the patch of `1.36` for `file`, with the lock file in `project`. An empty version is absent.
     fn chosen(pin: &str, [running, target]: [&str; 2], file: &str) -> String {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &*TempDir::new();
         let (project, file) = (root.join("project"), root.join(file));
         for directory in [&project, file.parent().unwrap()] {
             std::fs::create_dir_all(directory).unwrap();

@@ -140,12 +140,13 @@ fn build_missing_image(
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::ops::fixture::scratch;
 
     #[test]
     fn a_mistyped_backup_path_is_reported_early() {
-        let (_scratch, root) = scratch(&[("key.txt", "AGE-SECRET-KEY-1")]);
+        let root = TempDir::with(&[("key.txt", "AGE-SECRET-KEY-1")]);
         let key = root.join("key.txt");
         let check = |from: &Utf8Path, identity: &Utf8Path| {
             let backup = BackupSource {

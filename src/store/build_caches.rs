@@ -62,8 +62,9 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     #[test]
     fn go_caches_are_removed_unless_kept_or_in_use() {

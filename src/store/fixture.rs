@@ -1,6 +1,5 @@
 //! The set-up that the store's tests share.
 
-use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::{fmt, fs, io};
 
@@ -11,23 +10,6 @@ use regent_model::event::{Event, Events};
 use crate::image::{Lock, Parts, parts};
 use crate::layout::write_file;
 use crate::{Build, BuildError, Builder, Derivation, Encoding, Lane, at};
-
-/// A directory that is removed on drop.
-pub(crate) struct TempDir(tempfile::TempDir);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
-    }
-}
-
-impl Deref for TempDir {
-    type Target = Utf8Path;
-
-    fn deref(&self) -> &Utf8Path {
-        Utf8Path::from_path(self.0.path()).unwrap()
-    }
-}
 
 /// The built-in lock file.
 pub(crate) fn lock() -> Lock {

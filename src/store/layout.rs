@@ -358,8 +358,9 @@ fn wait_for(
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     /// Otherwise any user of the host could run a node's unpatched `su`.
     #[test]

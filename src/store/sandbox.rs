@@ -275,8 +275,9 @@ fn wait(child: &mut Child, deadline: Duration) -> std::io::Result<Option<ExitSta
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     /// A build that fills the disk must not fail with an empty log.
     #[test]

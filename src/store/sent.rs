@@ -102,8 +102,9 @@ fn head(length: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     #[test]
     fn failed_packing_leaves_no_file() {

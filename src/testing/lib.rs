@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 pub mod authority;
+mod files;
 pub mod http;
 pub mod registry;
 mod scripts;
@@ -10,6 +11,7 @@ pub mod serving;
 pub mod skipped;
 pub mod sshd;
 
+pub use files::{TempDir, write_file};
 pub use scripts::write_scripts;
 
 /// The root of the repository.

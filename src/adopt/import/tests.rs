@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use regent_model::config::{KubernetesVersion, Machine};
+use regent_testing::TempDir;
 use serde_json::json;
 
 use super::*;
@@ -128,8 +129,7 @@ apiServer:
   - {name: outer, hostPath: /srv/outer, mountPath: /mnt}
   - {name: inner, hostPath: /srv/inner, mountPath: /mnt/audit}
 ";
-    let scratch = tempfile::tempdir().unwrap();
-    let directory = Utf8Path::from_path(scratch.path()).unwrap();
+    let directory = &*TempDir::new();
     std::fs::write(directory.join("audit.yaml"), "#".repeat(bytes)).unwrap();
     let mut draft = Draft::lab(KubernetesVersion::default(), directory).unwrap();
     let Input::Kubeadm(documents) = Input::parse("in.yaml".into(), INPUT).unwrap() else {

@@ -52,6 +52,7 @@ impl EventLog {
 #[cfg(test)]
 mod tests {
     use regent_model::event::Event;
+    use regent_testing::TempDir;
 
     use super::*;
 
@@ -65,8 +66,8 @@ mod tests {
 
     #[test]
     fn events_wait_for_the_directory_and_come_in_order() {
-        let dir = tempfile::tempdir().unwrap();
-        let lab = Utf8PathBuf::try_from(dir.path().join("lab")).unwrap();
+        let dir = TempDir::new();
+        let lab = dir.join("lab");
         let path = lab.join("events.jsonl");
         let mut record = EventLog::default();
         record.append(&note("one"));

@@ -138,6 +138,7 @@ fn has_expired(user: &AuthInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
     use regent_testing::authority::Authority;
 
     use super::*;
@@ -145,8 +146,8 @@ mod tests {
     /// SECRETS. A truncated file must count as unusable, or `up` would keep it and fail every time.
     #[test]
     fn a_kubeconfig_that_is_truncated_anywhere_is_unusable() {
-        let scratch = tempfile::tempdir().unwrap();
-        let path = Utf8Path::from_path(scratch.path()).unwrap().join("config");
+        let scratch = TempDir::new();
+        let path = scratch.join("config");
         let authority = Authority::new();
         let (one, other) = (
             authority.leaf(Vec::new(), None),

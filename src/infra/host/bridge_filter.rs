@@ -50,8 +50,9 @@ fn load_with(mut shell: Command, sysctl: &Utf8Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     /// NO-BRIDGE-FILTER. A script stands in for the rule and the kernel.
     #[test]

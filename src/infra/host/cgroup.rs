@@ -234,13 +234,15 @@ fn tree(top: &Utf8PathBuf) -> Vec<Utf8PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
 
     /// FOREIGN. An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
     #[test]
     fn a_cgroup_with_a_lab_s_name_is_judged_by_its_processes() {
-        let scratch = tempfile::tempdir().unwrap();
-        let top = Utf8PathBuf::from_path_buf(scratch.path().join("demo-db")).unwrap();
+        let scratch = TempDir::new();
+        let top = scratch.join("demo-db");
         assert!(belongs(&top, &"demo".parse().unwrap()));
         fs::create_dir_all(top.join("init.scope")).unwrap();
         assert!(!is_populated(&top));

@@ -48,8 +48,9 @@ pub(crate) fn await_cgroup(domain: &str) {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     #[test]
     fn a_weight_is_a_multiple_of_each_versions_default() {

@@ -53,8 +53,9 @@ fn absolute(value: Option<OsString>) -> Option<Utf8PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     #[test]
     fn symbolic_links_resolve_to_one_path() {

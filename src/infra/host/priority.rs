@@ -86,8 +86,9 @@ fn set_nice(nice: i32) {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     /// The weights while two measurements run, after the first has ended, and after the second.
     fn weights_from(initial: &str) -> [String; 3] {

@@ -267,8 +267,9 @@ fn release() -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
     use std::process::ExitStatus;
 
     #[test]

@@ -187,13 +187,13 @@ pub(super) fn known(
 #[cfg(test)]
 mod tests {
     use regent_model::config::Connect;
+    use regent_testing::{TempDir, write_file};
 
     use super::*;
     use crate::lab::Lab;
     use crate::lab::host::tests::{host, identity, lab};
     use crate::lab::instance::lock;
     use crate::lab::own::record_location;
-    use crate::testing::TempDir;
 
     /// The lab's nodes keep running elsewhere, and the registration says where.
     #[test]
@@ -257,8 +257,7 @@ mod tests {
         let scratch = &TempDir::new();
         let paths = lab(scratch, "a", "somebody-s");
         let notes = paths.root().join("notes");
-        std::fs::create_dir(&notes).unwrap();
-        std::fs::write(notes.join("x"), "").unwrap();
+        write_file(notes.join("x"), "");
         // No lab is created in it either.
         for refused in [
             Lab::down(&paths, &Events::none()),

@@ -298,10 +298,10 @@ pub(super) fn missing(
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped};
 
     use super::*;
-    use crate::testing::{Process, TempDir, eventually};
+    use crate::testing::{Process, eventually};
     use std::os::unix::process::CommandExt as _;
 
     /// ROOT-MARK.

@@ -316,8 +316,9 @@ fn write<T: Serialize>(file: &Utf8Path, value: &T) -> Result<(), LabError> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     pub(in crate::lab) fn host(directory: &Utf8Path) -> Host {
         let host = Host {

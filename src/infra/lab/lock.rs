@@ -138,8 +138,10 @@ pub(super) fn program() -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::{Process, TempDir};
+    use crate::testing::Process;
 
     /// The test's parent is an ancestor; its child and the test itself are not.
     #[test]

@@ -139,8 +139,10 @@ fn files(top: &Utf8Path, state: &Utf8Path, lines: &mut BTreeSet<String>) -> io::
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::{Process, TempDir};
+    use crate::testing::Process;
     use std::os::unix::process::CommandExt as _;
     use std::process::Command;
 

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use regent_model::sha256::Sha256;
+use regent_testing::TempDir;
 use regent_testing::sshd::{Sshd, Work};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::*;
-use crate::testing::TempDir;
 
 /// The state of connections through the relay.
 #[derive(Clone, Copy, PartialEq)]
@@ -160,9 +160,9 @@ async fn a_command_has_none_of_the_login_s_variables() {
 #[tokio::test]
 async fn commands_are_logged_without_arguments_input_or_output() {
     let m = machine().await;
-    let directory = tempfile::tempdir().unwrap();
+    let directory = TempDir::new();
     let file = NodeFile {
-        path: directory.path().join("key").try_into().unwrap(),
+        path: directory.join("key"),
         mode: 0o600,
         content: b"secret".to_vec(),
     };

@@ -2,10 +2,9 @@ use std::fs;
 use std::process::Command;
 
 use regent_store as store;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped, write_file};
 
 use super::*;
-use crate::testing::TempDir;
 
 const ROCKY: &str = "ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\nVERSION_ID=\"9.4\"\n";
 
@@ -98,8 +97,7 @@ fn the_debian_family_finds_the_packages_of_files() {
 fn the_rhel_family_unpacks_without_dpkg() {
     let scratch = TempDir::new();
     let part = scratch.join("part");
-    fs::create_dir(&part).unwrap();
-    fs::write(part.join("file"), "content").unwrap();
+    write_file(part.join("file"), "content");
     let Ok(packed) = store::packed(&part) else {
         return skipped::because("needs zstd");
     };

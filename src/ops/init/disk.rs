@@ -37,12 +37,13 @@ fn median_in(directory: &Utf8Path) -> io::Result<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
 
     #[test]
     fn the_measurement_leaves_nothing_behind() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &*TempDir::new();
         assert!(fsync_time(&root.join("not/yet")).is_some_and(|time| !time.is_zero()));
         assert_eq!(root.read_dir().unwrap().count(), 0);
     }

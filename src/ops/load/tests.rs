@@ -3,9 +3,10 @@ use std::io::Write as _;
 use proptest::prelude::*;
 use regent_infra::lab::fixture::recorded;
 use regent_model::fixture::planned;
+use regent_testing::TempDir;
 
 use super::*;
-use crate::ops::fixture::{scratch, tar_of};
+use crate::ops::fixture::tar_of;
 
 /// An archive as `docker save` writes it.
 fn saved(names: &[&str]) -> Vec<u8> {
@@ -26,7 +27,7 @@ fn save(bytes: &[u8], directory: &Utf8Path) -> Result<ImageArchive, LoadError> {
 
 #[test]
 fn every_load_of_a_plain_or_gzipped_archive_gets_its_own_hash() {
-    let (_scratch, directory) = scratch(&[]);
+    let directory = TempDir::new();
     let plain = saved(&["app:1"]);
     let all = [&plain, &plain, &gzip(&plain)].map(|bytes| save(bytes, &directory).unwrap());
     assert_eq!(names(&all), ["docker.io/library/app:1".to_owned()].into());
@@ -40,7 +41,7 @@ fn every_load_of_a_plain_or_gzipped_archive_gets_its_own_hash() {
 
 #[test]
 fn a_podman_image_also_gets_the_name_that_the_user_typed() {
-    let (_scratch, directory) = scratch(&[]);
+    let directory = TempDir::new();
     let alias = "docker.io/library/app:1";
     let bytes = saved(&["localhost/app:1"]);
     let archive = archive::save(bytes.as_slice(), "app", Some(alias), &directory).unwrap();
@@ -49,7 +50,7 @@ fn a_podman_image_also_gets_the_name_that_the_user_typed() {
 
 #[test]
 fn unusable_input_is_explained_and_leaves_no_file() {
-    let (_scratch, directory) = scratch(&[]);
+    let directory = TempDir::new();
     let whole = saved(&["app:1"]);
     let mut wrong_checksum = gzip(&whole);
     let at = wrong_checksum.len() - 6;
@@ -67,7 +68,7 @@ fn unusable_input_is_explained_and_leaves_no_file() {
     ] {
         let message = chain(&save(bytes, &directory).unwrap_err());
         assert!(message.contains(expected), "{message}");
-        assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+        assert_eq!(directory.read_dir().unwrap().count(), 0);
     }
 }
 
@@ -80,12 +81,12 @@ proptest! {
 
     #[test]
     fn a_damaged_archive_is_saved_or_leaves_nothing(at in 0..3000_usize, byte: u8, length in 0..7000_usize) {
-        let (_scratch, directory) = scratch(&[]);
+        let directory = TempDir::new();
         let mut bytes = saved(&["app:1"]);
         bytes[at] = byte;
         bytes.truncate(length);
         let result = archive::save(bytes.as_slice(), "app", Some("example.com/a:1"), &directory);
-        prop_assert_eq!(fs::read_dir(&directory).unwrap().count(), usize::from(result.is_ok()));
+        prop_assert_eq!(directory.read_dir().unwrap().count(), usize::from(result.is_ok()));
     }
 }
 
@@ -116,7 +117,7 @@ fn a_mistyped_file_name_is_not_taken_for_an_image() {
 
 #[test]
 fn an_archive_stays_until_all_its_images_are_replaced() {
-    let (_scratch, directory) = scratch(&[]);
+    let directory = TempDir::new();
     let [both, first, second] =
         [&["a", "b"][..], &["a"], &["b"]].map(|names| save(&saved(names), &directory).unwrap());
     let of_file = ImageArchive {
@@ -133,7 +134,7 @@ fn an_archive_stays_until_all_its_images_are_replaced() {
 
 #[test]
 fn up_keeps_loaded_images_and_drops_those_removed_from_the_file() {
-    let (_scratch, state) = scratch(&[]);
+    let state = TempDir::new();
     let from_file = planned(|_| {});
     let paths = LabPaths::new(&state, &from_file.cluster);
     fs::create_dir_all(directory(&paths)).unwrap();

@@ -54,14 +54,14 @@ pub(super) fn read(
 mod tests {
     use std::fs;
 
+    use regent_testing::TempDir;
     use regent_testing::authority::Authority;
 
     use super::*;
 
     #[test]
     fn a_certificate_its_key_and_their_authority_belong_together() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = Utf8Path::from_path(scratch.path()).unwrap();
+        let directory = &*TempDir::new();
         let (authority, spec) = (Authority::new(), external());
         let (own, other) = (
             authority.leaf(Vec::new(), None),

@@ -209,11 +209,13 @@ pub(in crate::ops) fn full(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::ops::fixture::{scratch, tar_of};
+    use crate::ops::fixture::tar_of;
 
     fn names(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
-        let (_scratch, root) = scratch(&[]);
+        let root = TempDir::new();
         std::fs::write(root.join("app.tar"), tar_of(files)).unwrap();
         match read(&root, &["app.tar".into()]) {
             Ok(archives) => Ok(archives[0].names.iter().cloned().collect()),
@@ -291,7 +293,7 @@ mod tests {
             let error = names(files).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
-        let (_scratch, root) = scratch(&[]);
+        let root = TempDir::new();
         let error = read(&root, &["none.tar".into()]).unwrap_err();
         assert!(matches!(error, ReferencedFileError::Read { .. }), "{error}");
         std::fs::write(root.join("a.tar"), vec![31_u8; 2048]).unwrap();

@@ -127,14 +127,15 @@ fn defect(object: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
 
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::ops::fixture::scratch;
 
     const MAP: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
 
     #[test]
     fn manifests_come_in_the_order_of_their_names() {
-        let (_scratch, root) = scratch(&[
+        let root = TempDir::with(&[
             ("apps/20-b.yml", MAP),
             ("apps/10-a.yaml", MAP),
             ("apps/README.md", "not a manifest"),
@@ -148,7 +149,7 @@ mod tests {
     #[test]
     fn invalid_manifests_are_reported_with_their_position() {
         let list = "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Secret\n";
-        let (_scratch, root) = scratch(&[
+        let root = TempDir::with(&[
             (
                 "apps/1.yaml",
                 &format!("{MAP}---\nkind: Secret\nmetadata: {{name: b}}\n"),
@@ -186,7 +187,7 @@ mod tests {
 
     #[test]
     fn skipped_and_unbounded_files_are_reported() {
-        let (_scratch, root) = scratch(&[
+        let root = TempDir::with(&[
             (
                 "apps/1.yaml",
                 "apiVersion: v1\nkind: Pod\nmetadata: {name: 0123}\n",
@@ -218,7 +219,7 @@ mod tests {
 
     #[test]
     fn the_directory_of_the_cluster_file_is_refused() {
-        let (_scratch, root) = scratch(&[("cluster.yaml", ""), ("a.yaml", MAP)]);
+        let root = TempDir::with(&[("cluster.yaml", ""), ("a.yaml", MAP)]);
         std::fs::create_dir(root.join("apps")).unwrap();
         for directory in [".", "apps/..", ""] {
             let error = read(&root.join(directory), &root.join("cluster.yaml")).unwrap_err();

@@ -37,14 +37,13 @@ mod tests {
     use std::fs;
 
     use regent_model::config::{Driver, DriverDecision, Machine};
+    use regent_testing::TempDir;
 
-    use super::*;
     use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
 
     #[test]
     fn a_mount_needs_an_existing_directory_and_selects_containers() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let root = &*TempDir::new();
         let (file, source) = (root.join("cluster.yaml"), root.join("src"));
         let text = "apiVersion: regent/v1\nname: demo\nmounts: [./src/:/src]\n";
         fs::write(&file, text).unwrap();

@@ -161,8 +161,9 @@ fn operation_defect(operation: &Value) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
 
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::ops::fixture::scratch;
 
     fn names(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let patches = patches(KubernetesVersion::default(), files)?;
@@ -173,7 +174,7 @@ mod tests {
         version: KubernetesVersion,
         files: &[(&str, &str)],
     ) -> Result<Vec<(String, String)>, String> {
-        let (_scratch, root) = scratch(files);
+        let root = TempDir::with(files);
         let patches = read(&root, version);
         patches.map_err(|error| error.to_string().replace(root.as_str(), ""))
     }

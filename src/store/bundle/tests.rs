@@ -8,13 +8,14 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, cho
 use camino::{Utf8Path, Utf8PathBuf};
 use proptest::prelude::*;
 use regent_model::event::{Events, chain};
+use regent_testing::TempDir;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use serde_json::{Value, json};
 
 use super::catalogue::Catalogue;
 use super::zstd::Zstd;
 use super::*;
-use crate::fixture::{TempDir, fake};
+use crate::fixture::fake;
 use crate::{Lane, Store, StoreError, Tree};
 
 /// Creates the output of a store path.

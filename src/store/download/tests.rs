@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use regent_model::event::chain;
+use regent_testing::TempDir;
 use regent_testing::http::{Reply, Request, Server};
 
 use super::request::retry_after;
 use super::*;
-use crate::fixture::TempDir;
 
 const BODY: &str = "0123456789";
 

@@ -1,7 +1,7 @@
+use regent_testing::TempDir;
 use regent_testing::http::{Reply, Server};
 
 use super::*;
-use crate::fixture::TempDir;
 
 /// A mirror that gives every request the same answer.
 fn mirror(status: u16, body: &'static [u8]) -> Server {

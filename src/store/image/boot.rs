@@ -160,11 +160,11 @@ fn archive(
 #[cfg(test)]
 mod tests {
     use regent_model::event::Events;
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped};
 
     use super::*;
     use crate::Store;
-    use crate::fixture::{TempDir, stub};
+    use crate::fixture::stub;
 
     #[test]
     fn an_initrd_holds_its_first_process_busybox_and_drivers() {

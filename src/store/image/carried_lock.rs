@@ -79,8 +79,9 @@ fn invalid(source: serde_json::Error) -> LockError {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
     use crate::{Sha256, StorePath};
 
     #[test]

@@ -141,8 +141,9 @@ impl Components {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     /// Asks a stand-in for kubeadm that runs `script`.
     fn ask_stand_in(script: &str) -> Result<Components, NewVersionError> {

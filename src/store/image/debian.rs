@@ -171,8 +171,9 @@ pub(super) fn entries(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>, FileErro
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::fixture::TempDir;
 
     #[test]
     fn stripping_removes_what_is_named_and_nothing_else() {

@@ -268,11 +268,11 @@ fn go<'a>(build: &'a Build<'_>, toolchain: &Derivation) -> Sandboxed<'a> {
 #[cfg(test)]
 mod tests {
     use regent_model::event::Events;
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped};
 
     use super::*;
     use crate::Store;
-    use crate::fixture::{TempDir, stub};
+    use crate::fixture::stub;
 
     /// A fake Go that prints the cache's content and adds a file to it.
     const STAND_IN: &str =

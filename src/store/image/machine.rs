@@ -203,11 +203,11 @@ impl Builder for Disk {
 #[cfg(test)]
 mod tests {
     use regent_model::event::Events;
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped};
 
     use super::*;
     use crate::Store;
-    use crate::fixture::{TempDir, stub};
+    use crate::fixture::stub;
 
     /// A fake loader and mke2fs that lists the files instead of creating a disk.
     const LOADER: &str = include_str!("../fixtures/mke2fs.sh");

@@ -106,11 +106,12 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use regent_model::event::Events;
+    use regent_testing::TempDir;
 
     use super::super::recipe;
     use super::*;
     use crate::Store;
-    use crate::fixture::{TempDir, stub};
+    use crate::fixture::stub;
 
     #[test]
     fn a_node_root_is_debian_with_our_files_and_the_same_bits_each_time() {

@@ -101,9 +101,11 @@ pub(super) fn edit(
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::super::Lock;
     use super::*;
-    use crate::fixture::{TempDir, lock};
+    use crate::fixture::lock;
 
     fn pin(directory: &Utf8Path, minor: u32) -> Option<Utf8PathBuf> {
         let insert = |pins: &mut Pins| {

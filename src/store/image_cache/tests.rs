@@ -1,8 +1,8 @@
 use regent_model::file::write_json;
+use regent_testing::{TempDir, write_file};
 use serde_json::json;
 
 use super::*;
-use crate::fixture::TempDir;
 use crate::oci::MANIFEST;
 
 struct Scratch {
@@ -43,8 +43,7 @@ impl Scratch {
         let repositories = self.cache.directory.join("docker/registry/v2/repositories");
         let repository = repositories.join(repository);
         let current = repository.join("_manifests/tags/1/current");
-        fs::create_dir_all(&current).unwrap();
-        fs::write(current.join("link"), digest.to_string()).unwrap();
+        write_file(current.join("link"), digest.to_string());
         repository
     }
 
@@ -90,8 +89,7 @@ fn collection_keeps_what_labs_and_the_lock_file_need() {
         ["locked", "pinned", "pulled", "unused"].map(|layer| scratch.image(layer));
     let kept = scratch.tag("public/example.com/kept", pulled);
     let dropped = scratch.tag("public/example.com/dropped", unused);
-    fs::create_dir_all(kept.join("_uploads/killed")).unwrap();
-    fs::write(kept.join("_uploads/killed/data"), "half").unwrap();
+    write_file(kept.join("_uploads/killed/data"), "half");
     let lab = scratch.directory.join("lab");
     fs::create_dir(&lab).unwrap();
     cache.retain(&lab, &pins(pinned), &events).unwrap();

@@ -3,11 +3,12 @@
 use std::fs;
 
 use regent_model::event::chain;
+use regent_testing::TempDir;
 use regent_testing::registry::{Options, Registry};
 
 use super::*;
 use crate::Sha256;
-use crate::fixture::{Messages, TempDir, fake};
+use crate::fixture::{Messages, fake};
 use crate::oci::{OciError, Reference};
 
 /// A file with this text, which stands for a slow build. Every text gives the same path.

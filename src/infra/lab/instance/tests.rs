@@ -2,11 +2,12 @@ use std::collections::BTreeMap;
 
 use regent_model::config::MachineAddress;
 use regent_model::fixture::planned;
+use regent_testing::TempDir;
 
 use super::*;
 use crate::lab::fixture::{kept, recorded, scratch};
 use crate::lab::{ActiveFault, LockFile};
-use crate::testing::{TempDir, image};
+use crate::testing::image;
 
 /// A child of the lock's holder is refused like any other process, unless the lab is lent.
 #[test]

@@ -39,13 +39,14 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use regent_load::forwards::{covers, route};
+    use regent_testing::TempDir;
 
     use super::*;
 
     #[test]
     fn an_address_behind_a_jump_host_has_a_local_port_while_the_relay_runs() {
-        let directory = tempfile::tempdir().unwrap();
-        let socket = Utf8PathBuf::try_from(directory.path().join("far")).unwrap();
+        let directory = TempDir::new();
+        let socket = directory.join("far");
         let far = UnixListener::bind(&socket).unwrap();
         let remote: SocketAddrV4 = "203.0.113.47:6443".parse().unwrap();
         let relay = LoopbackRelay::start(&[(remote, socket)]).unwrap();

@@ -167,10 +167,9 @@ async fn both_ways(near: &mut TcpStream, far: &mut UnixStream) -> io::Result<()>
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped};
 
     use super::*;
-    use crate::testing::TempDir;
     use std::io::{Read as _, Write as _};
     use std::net::{Shutdown, TcpStream};
     use std::os::unix::net::UnixListener;

@@ -223,9 +223,9 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use regent_model::config::RemoteUri;
+    use regent_testing::TempDir;
 
     use super::*;
-    use crate::testing::TempDir;
     use camino::Utf8Path;
     use regent_model::wait::Wait;
     use std::fs;

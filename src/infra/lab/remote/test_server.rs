@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::program;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped, write_file};
 
 use crate::node::KeyPair;
 
@@ -22,7 +22,7 @@ pub(crate) struct TestServer {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
-    directory: tempfile::TempDir,
+    directory: TempDir,
 }
 
 impl TestServer {
@@ -36,9 +36,9 @@ impl TestServer {
             skipped::because(&format!("needs {missing}"));
             return None;
         }
-        let directory = tempfile::tempdir().unwrap();
-        fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
-        let path = Utf8Path::from_path(directory.path()).unwrap().to_owned();
+        let directory = TempDir::new();
+        fs::set_permissions(&*directory, Permissions::from_mode(0o755)).unwrap();
+        let path = directory.to_path_buf();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let server = Self {
@@ -91,14 +91,13 @@ impl TestServer {
 
     /// The path of a file in the home directory.
     pub(crate) fn path(&self, name: &str) -> Utf8PathBuf {
-        Utf8PathBuf::try_from(self.directory.path().join(name)).unwrap()
+        self.directory.join(name)
     }
 
     /// Writes a file in the home directory that every account can read.
     pub(crate) fn write(&self, name: &str, text: &str) {
         let path = self.path(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
+        write_file(&path, text);
         fs::set_permissions(path, Permissions::from_mode(0o644)).unwrap();
     }
 }

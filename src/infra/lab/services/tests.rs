@@ -1,8 +1,8 @@
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped};
 
 use super::*;
 use crate::lab::holder::START;
-use crate::testing::{Process, TempDir};
+use crate::testing::Process;
 
 /// A stand-in for a holder: PID 1 of new PID and network namespaces.
 struct Bench {

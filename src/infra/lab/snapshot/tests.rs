@@ -2,12 +2,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use regent_model::fixture::planned;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped};
 
 use super::*;
 use crate::lab::fixture::{begun, recorded, scratch};
 use crate::lab::lock::Lock;
-use crate::testing::{Process, TempDir, image};
+use crate::testing::{Process, image};
 
 /// Files that a node writes are copied. The store's files and the saved memory are shared.
 #[test]

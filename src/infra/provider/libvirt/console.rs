@@ -35,8 +35,9 @@ pub(super) fn legible(output: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
-    use crate::testing::TempDir;
 
     #[test]
     fn the_end_of_a_console_is_read_without_its_colours() {

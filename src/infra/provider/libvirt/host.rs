@@ -107,9 +107,10 @@ pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::TempDir;
+
     use super::*;
     use crate::node::KeyPair;
-    use crate::testing::TempDir;
 
     /// An overlay works only over the image that it was created for. A new image needs a recreated node.
     #[test]

@@ -158,11 +158,11 @@ mod tests {
     use std::net::TcpListener;
     use std::process::Stdio;
 
-    use regent_testing::skipped;
+    use regent_testing::{TempDir, skipped, write_file};
 
     use super::*;
     use crate::provider::machines::machine::SCRIPT;
-    use crate::testing::{TempDir, eval};
+    use crate::testing::eval;
 
     /// Whether a server that expects `packed` and gets `handed` installs the image. Asserts that no other file is left.
     fn is_fetched(home: &Utf8Path, packed: &[u8], handed: Vec<u8>) -> bool {
@@ -192,8 +192,7 @@ mod tests {
         let scratch: &Utf8Path = &TempDir::new();
         let packed = ["ours", "else"].map(|name| {
             let image = scratch.join("store").join(name);
-            fs::create_dir_all(&image).unwrap();
-            fs::write(image.join("file"), name).unwrap();
+            write_file(image.join("file"), name);
             store::packed(&image).map(|packed| fs::read(packed).unwrap())
         });
         let [Ok(ours), Ok(other)] = packed else {

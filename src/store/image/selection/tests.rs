@@ -1,10 +1,11 @@
 //! Builds from a mirror on loopback that has dropped a pinned package.
 
+use regent_testing::TempDir;
 use regent_testing::http::Server;
 
 use super::*;
 use crate::fetch::Sources;
-use crate::fixture::{Messages, TempDir};
+use crate::fixture::Messages;
 use crate::image::parts::packages;
 use crate::image::{LockedPackage, Purpose};
 use crate::snapshot::SnapshotArchive;

@@ -8,11 +8,12 @@ use regent_model::config::{Architecture, Driver, Install, KubernetesVersion, Mac
 use regent_model::event::Events;
 use regent_model::fixture::planned;
 use regent_model::plan::{NodeRole, Plan};
+use regent_testing::TempDir;
 
 use super::debian::ForeignPackages;
 use super::portable::PortableTools;
 use super::*;
-use crate::fixture::{TempDir, default_parts, fake, lock};
+use crate::fixture::{default_parts, fake, lock};
 use crate::image::NodeImage;
 use crate::{Derivation, Lane, Store};
 

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use regent_model::fixture::planned;
+use regent_testing::TempDir;
 use regent_testing::http::{Reply, Server};
 use serde_json::json;
 
 use super::*;
-use crate::fixture::{Messages, TempDir, default_parts, lock, stub};
+use crate::fixture::{Messages, default_parts, lock, stub};
 use crate::image::{PatchImage, recipe};
 use crate::oci::{Descriptor, Digest};
 use crate::{Derivation, Sha256, Tree};

@@ -3,11 +3,10 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::sync::{Arc, Mutex};
 
 use regent_testing::authority::Authority;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped};
 
 use super::*;
 use crate::lab::fixture::scratch;
-use crate::testing::TempDir;
 
 const NOBODY: User = User(65534);
 

@@ -2,11 +2,10 @@ use std::fs;
 use std::process::{Command, Output};
 
 use regent_model::fixture::planned;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped};
 
 use super::installation::variables;
 use super::*;
-use crate::testing::TempDir;
 
 /// A directory that stands in for a server.
 struct Server(TempDir);

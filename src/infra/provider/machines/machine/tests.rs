@@ -4,13 +4,13 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, Stdio};
 
 use regent_store as store;
-use regent_testing::skipped;
+use regent_testing::{TempDir, skipped, write_file};
 
 use super::*;
 use crate::node::NodeFile;
 use crate::provider::Boot;
 use crate::provider::machines::pack::pack;
-use crate::testing::{TempDir, eval};
+use crate::testing::eval;
 
 /// The content of an image's file. It exceeds a pipe's buffer, so the receiver has started to unpack when the write
 /// returns.
@@ -45,8 +45,7 @@ fn is_taken(home: &Utf8Path, mut taking: Child, rest: &[u8]) -> bool {
 fn an_image_is_installed_atomically() {
     let scratch: &Utf8Path = &TempDir::new();
     let image = scratch.join("store/image");
-    fs::create_dir_all(image.join("bin")).unwrap();
-    fs::write(image.join("bin/sh"), file()).unwrap();
+    write_file(image.join("bin/sh"), file());
     let taken = |home: &str, form: &str, stream: &[u8]| {
         let home = scratch.join(home);
         is_taken(&home, begin(&home, form, stream), &[])
@@ -149,8 +148,7 @@ fn a_sweep_removes_set_aside_disks() {
 fn a_sweep_ends_a_receiver() {
     let scratch: &Utf8Path = &TempDir::new();
     let (image, home) = (scratch.join("image"), scratch.join("home"));
-    fs::create_dir(&image).unwrap();
-    fs::write(image.join("file"), file()).unwrap();
+    write_file(image.join("file"), file());
     let stream = store::archive(&image).output().unwrap().stdout;
     let script = SCRIPT.replace("home=/var/lib/regent-node", &format!("home={home}"));
     let mut receiver = Command::new("sh")

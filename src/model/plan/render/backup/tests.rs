@@ -1,7 +1,8 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8Path;
+use regent_testing::{TempDir, write_file};
 
 use super::*;
 
@@ -13,8 +14,8 @@ const PROGRAMS: &str = include_str!("fake-programs.sh");
 const OLD: &str = "demo-e3b0c442-21000101T000000Z.age";
 
 /// A node's disk with every key, and a backup.
-fn disk() -> (tempfile::TempDir, Utf8PathBuf) {
-    let (scratch, root) = crate::testing::scratch();
+fn disk() -> TempDir {
+    let root = TempDir::new();
     for directory in [
         "etc/kubernetes/pki/etcd",
         "etc/kubernetes/manifests",
@@ -28,7 +29,7 @@ fn disk() -> (tempfile::TempDir, Utf8PathBuf) {
         fs::write(root.join("etc/kubernetes").join(key), "key\n").unwrap();
     }
     fs::write(root.join("backups").join(OLD), "").unwrap();
-    (scratch, root)
+    root
 }
 
 fn write_api_server(root: &Utf8Path, line: &str) {
@@ -82,7 +83,7 @@ fn shell_for(layout: &Layout, root: &Utf8Path, keep: u8) -> Command {
 
 #[test]
 fn another_certificate_directory_is_archived_under_the_default_name() {
-    let (_scratch, root) = disk();
+    let root = disk();
     let layout = Layout {
         certificates_dir: root.join("keys"),
         etcd_data_dir: root.join("data"),
@@ -91,8 +92,7 @@ fn another_certificate_directory_is_archived_under_the_default_name() {
     let (default, own) = (root.join("etc/kubernetes/pki"), &layout.certificates_dir);
     fs::rename(&default, own).unwrap();
     fs::rename(root.join("var/lib/etcd"), &layout.etcd_data_dir).unwrap();
-    fs::create_dir(&default).unwrap();
-    fs::write(default.join("ca.key"), "stale\n").unwrap();
+    write_file(default.join("ca.key"), "stale\n");
     fs::write(own.join("enc.yaml"), "key\n").unwrap();
     write_api_server(
         &root,
@@ -116,7 +116,7 @@ fn another_certificate_directory_is_archived_under_the_default_name() {
 /// UPPERCASE-BACKUP
 #[test]
 fn a_backup_is_labelled_with_a_node_name() {
-    let (_scratch, root) = disk();
+    let root = disk();
     for (host, node) in [
         ("M1", "m1"),
         ("CP-1.Example.ORG", "cp-1.example.org"),
@@ -131,7 +131,7 @@ fn a_backup_is_labelled_with_a_node_name() {
 /// BACKUP-VERSION
 #[test]
 fn a_backup_has_the_version_of_the_control_plane() {
-    let (_scratch, root) = disk();
+    let root = disk();
     for (image, version) in [
         ("registry.k8s.io/kube-apiserver:v1.35.4", "v1.35.4"),
         ("'r.test:5000/kube-apiserver:v1.35.4@sha256:00'", "v1.35.4"),
@@ -159,11 +159,11 @@ fn a_backup_that_cannot_be_restored_fails_and_replaces_no_other() {
         kept.sort();
         assert_eq!(kept, [OLD, "demo.rejected.age"]);
     };
-    let (_scratch, root) = disk();
+    let root = disk();
     fs::write(root.join("etc/kubernetes/pki/sa.key"), "").unwrap();
     fails(&root, "pki/sa.key");
 
-    let (_scratch, root) = disk();
+    let root = disk();
     write_api_server(&root, "    - --encryption-provider-config=/srv/enc.yaml");
     fails(&root, "/srv/enc.yaml");
 
@@ -179,7 +179,7 @@ fn a_backup_that_cannot_be_restored_fails_and_replaces_no_other() {
 
 #[test]
 fn a_backup_for_regent_to_check_is_printed_and_replaces_no_other() {
-    let (_scratch, root) = disk();
+    let root = disk();
     let made = shell(&root, 1)
         .args(["-", "now", "check"])
         .output()
@@ -194,7 +194,7 @@ fn a_backup_for_regent_to_check_is_printed_and_replaces_no_other() {
 
 #[test]
 fn a_backup_can_be_read_and_stays() {
-    let (_scratch, root) = &disk();
+    let root = &disk();
     let pki = "etc/kubernetes/pki";
     fs::write(root.join(pki).join("secrets.key"), "the old key\n").unwrap();
     // Made while the clock was wrong.
