@@ -55,10 +55,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::with_cases(200)
-        })]
+        #![proptest_config(ProptestConfig { cases: 200, ..regent_testing::seeded(1) })]
 
         #[test]
         fn any_text_becomes_one_short_line(text in any::<Vec<char>>(), max in 0..80_usize) {

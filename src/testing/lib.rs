@@ -8,11 +8,13 @@ pub mod http;
 pub mod registry;
 mod scripts;
 pub mod serving;
+mod settings;
 pub mod skipped;
 pub mod sshd;
 
 pub use files::{TempDir, write_file};
 pub use scripts::write_scripts;
+pub use settings::{seeded, snapshots_in};
 
 /// The root of the repository.
 pub const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

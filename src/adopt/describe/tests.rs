@@ -185,13 +185,8 @@ fn the_comment_lists_the_operations_that_are_ruled_out() {
 
 fn snapshot(name: &str, text: &str) {
     let newest = regent_model::config::KubernetesVersion::default().to_string();
-    insta::with_settings!({
-        snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"),
-        prepend_module_to_snapshot => false,
-        omit_expression => true,
-    }, {
-        insta::assert_snapshot!(name, text.replace(&newest, "VERSION"));
-    });
+    let _settings = regent_testing::snapshots_in("snapshots");
+    insta::assert_snapshot!(name, text.replace(&newest, "VERSION"));
 }
 
 #[test]

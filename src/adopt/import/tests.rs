@@ -1,5 +1,4 @@
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use regent_model::config::{KubernetesVersion, Machine};
 use regent_testing::TempDir;
 use serde_json::json;
@@ -45,10 +44,8 @@ fn servers(list: &str, endpoint: Option<&str>) -> Result<String, String> {
 }
 
 fn review(name: &str, text: &str) {
-    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots/import");
-    insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
-        insta::assert_snapshot!(name, text);
-    });
+    let _settings = regent_testing::snapshots_in("snapshots/import");
+    insta::assert_snapshot!(name, text);
 }
 
 #[test]
@@ -178,7 +175,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 128, ..regent_testing::seeded(1) })]
 
     #[test]
     fn any_document_gives_a_valid_file(

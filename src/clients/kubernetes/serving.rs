@@ -238,11 +238,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            cases: 64,
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(1) })]
 
         #[test]
         fn arbitrary_bytes_are_not_a_request(bytes in prop::collection::vec(any::<u8>(), 0..200)) {

@@ -191,14 +191,10 @@ mod tests {
 
     #[test]
     fn scripts_match_their_snapshots() {
-        insta::with_settings!({
-            snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots/fault"),
-            prepend_module_to_snapshot => false,
-            omit_expression => true,
-        }, {
-            insta::assert_snapshot!("lab", scripts(LAB));
-            insta::assert_snapshot!("server", format!("{}=== SWITCH\n{}", scripts(SERVER), revert_timer("1800s")));
-        });
+        let _settings = regent_testing::snapshots_in("snapshots/fault");
+        insta::assert_snapshot!("lab", scripts(LAB));
+        let server = format!("{}=== SWITCH\n{}", scripts(SERVER), revert_timer("1800s"));
+        insta::assert_snapshot!("server", server);
     }
 
     /// In a lab only SSH is exempt, because the probes come from the same address. Without that exemption, a delay of

@@ -275,9 +275,8 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
         .chain(&spec.workers.machines);
     let logins = named.map(|machine| machine.reached(&spec.ssh).login);
     assert!(logins.eq(machines.iter().map(|machine| machine.host.clone())));
-    insta::with_settings!({snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"), prepend_module_to_snapshot => false, omit_expression => true}, {
-        insta::assert_snapshot!("servers", text);
-    });
+    let _settings = regent_testing::snapshots_in("snapshots");
+    insta::assert_snapshot!("servers", text);
 
     machines[3].interface = Interface::read("eth0 10.0.1.4/24");
     let apart = describe(&machines, 4, endpoint).unwrap_err().to_string();

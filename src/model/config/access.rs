@@ -329,10 +329,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(38),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(regent_testing::seeded(38))]
 
         /// The name becomes part of a request's path.
         #[test]

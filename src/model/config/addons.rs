@@ -275,10 +275,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(41),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(regent_testing::seeded(41))]
 
         #[test]
         fn a_parsed_range_is_ordered_and_round_trips(text in r"(1\.2\.3\.[0-9]{1,3}|[-/ é]|[0-9]{1,2}){0,4}") {

@@ -129,10 +129,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(62),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(regent_testing::seeded(62))]
 
         #[test]
         fn ranges_are_written_as_they_were_read(v4: u32, v6: u128, bits in 0..=32_u8, first: bool) {

@@ -242,7 +242,6 @@ fn misplaced(spec: &ClusterSpec) -> Option<ValueError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::testing::{assert_refused, spec};
@@ -301,7 +300,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn no_spelling_reaches_a_directory_of_the_node(text in r"a:(/|\.|\.\.|etc|data|é|:ro){0,8}") {

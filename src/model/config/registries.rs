@@ -315,7 +315,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn a_mirror_reads_back(text in "(https?://)?[a-bA.:@1]{1,6}(/[a-b./_]{0,6})?") {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::{Limit, Memory, Period};
 use crate::testing::{assert_refused, spec};
@@ -205,11 +204,7 @@ fn indentation_by_no_break_spaces_is_named() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(1),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..regent_testing::seeded(1) })]
 
     #[test]
     fn any_accepted_value_survives_being_stored(

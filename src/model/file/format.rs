@@ -142,7 +142,6 @@ impl Format {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
     use serde::de::Error as _;
     use serde_json::json;
 
@@ -218,7 +217,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn only_supported_versions_parse(version in prop_oneof![-1..8_i64, any::<i64>()]) {

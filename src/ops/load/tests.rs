@@ -73,11 +73,7 @@ fn unusable_input_is_explained_and_leaves_no_file() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 48,
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(ProptestConfig { cases: 48, ..regent_testing::seeded(1) })]
 
     #[test]
     fn a_damaged_archive_is_saved_or_leaves_nothing(at in 0..3000_usize, byte: u8, length in 0..7000_usize) {

@@ -249,7 +249,7 @@ fn a_damaged_path_is_not_packed() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), cases: 2000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 2000, ..regent_testing::seeded(1) })]
 
     /// No accepted entry has `..` or a root in its path, or another entry that is a link among its ancestors.
     #[test]

@@ -147,10 +147,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(44),
-            ..ProptestConfig::with_cases(64)
-        })]
+        #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(44) })]
 
         #[test]
         fn any_quoted_password_is_read_back(password in "[ -~]{0,20}") {

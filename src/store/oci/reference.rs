@@ -204,7 +204,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn a_reference_reads_back(text in "[ab1.:/_@é-]{0,12}") {

@@ -270,10 +270,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(38),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(regent_testing::seeded(38))]
 
         #[test]
         fn a_damaged_file_is_refused_or_keeps_its_values(at in 0..BY_HAND.len(), junk in "[-:#\n \\[{\"|]{1,3}") {

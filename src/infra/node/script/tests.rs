@@ -2,7 +2,6 @@ use std::process::Command;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use regent_model::program;
 use regent_testing::skipped;
 
@@ -69,7 +68,7 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(32), ..ProptestConfig::default() })]
+    #![proptest_config(regent_testing::seeded(32))]
 
     #[test]
     fn output_survives_any_noise_and_any_chunking(

@@ -196,10 +196,7 @@ fn credentials_are_sent_but_never_shown() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(regent_testing::seeded(1))]
 
     #[test]
     fn no_url_shows_its_password(

@@ -1,5 +1,4 @@
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::plan::render::kubeadm::{InitSecrets, init};
@@ -43,10 +42,8 @@ fn a_file_that_a_flag_names_is_written_and_mounted() {
     );
     let first = plan.control_plane().next().unwrap();
     let config = init(&plan, first, &InitSecrets::placeholder()).unwrap();
-    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots");
-    insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
-        insta::assert_snapshot!("kubeadm-init-with-volumes", config);
-    });
+    let _settings = regent_testing::snapshots_in("snapshots");
+    insta::assert_snapshot!("kubeadm-init-with-volumes", config);
 }
 
 #[test]
@@ -134,7 +131,7 @@ fn bad_settings_are_refused_with_their_cause() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(1) })]
 
     #[test]
     fn no_spelling_reaches_a_managed_path(path in r"(/|/\.|/\.\.|/etc|/hosts|/a){1,5}") {

@@ -140,20 +140,14 @@ mod tests {
             (addons.storage, addons.load_balancer, addons.metrics_server) = (true, true, true);
             spec.network.cni = PodNetwork::Flannel;
         });
-        let mut settings = insta::Settings::clone_current();
-        settings.set_snapshot_path(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../snapshots/addons"
-        ));
-        settings.set_prepend_module_to_snapshot(false);
-        settings.set_omit_expression(true);
+        let _settings = regent_testing::snapshots_in("snapshots/addons");
         for addon in Addon::ALL {
             let text = manifest(&plan, addon).unwrap();
             assert!(
                 text.contains("regent.internal/") && !text.contains('@'),
                 "{text}"
             );
-            settings.bind(|| insta::assert_snapshot!(addon.name(), text));
+            insta::assert_snapshot!(addon.name(), text);
         }
     }
 

@@ -188,9 +188,7 @@ mod tests {
         ] {
             assert!(!text.contains(servers_own), "{servers_own}");
         }
-        let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots");
-        insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
-            insta::assert_snapshot!("host-balancer", text);
-        });
+        let _settings = regent_testing::snapshots_in("snapshots");
+        insta::assert_snapshot!("host-balancer", text);
     }
 }

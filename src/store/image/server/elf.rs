@@ -79,10 +79,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(47),
-            ..ProptestConfig::with_cases(64)
-        })]
+        #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(47) })]
 
         #[test]
         fn damage_causes_no_panic(at in 6_usize..800, byte: u8, length in 0_usize..200_000) {

@@ -203,10 +203,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(44),
-            ..ProptestConfig::with_cases(64)
-        })]
+        #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(44) })]
 
         #[test]
         fn other_lines_never_hide_a_checksum(before in "[^f]{0,80}", after in "(?s).{0,80}") {

@@ -427,8 +427,6 @@ fn every_path_has_the_tools_directory_last() {
 }
 
 fn snapshot(name: &str, text: &str) {
-    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots");
-    insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
-        insta::assert_snapshot!(name, text);
-    });
+    let _settings = regent_testing::snapshots_in("snapshots");
+    insta::assert_snapshot!(name, text);
 }

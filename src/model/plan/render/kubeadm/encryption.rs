@@ -179,13 +179,8 @@ mod tests {
         let draw = |number| SecretsKey::draw(number, &mut io::repeat(7)).unwrap();
         let keys = [draw(12), draw(11)];
         let text = encryption(SecretsCipher::Secretbox, &keys).unwrap();
-        insta::with_settings!({
-            snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"),
-            prepend_module_to_snapshot => false,
-            omit_expression => true,
-        }, {
-            insta::assert_snapshot!("secrets_key", text);
-        });
+        let _settings = regent_testing::snapshots_in("snapshots");
+        insta::assert_snapshot!("secrets_key", text);
         assert_eq!(encryption_keys(&text).unwrap(), keys);
         let plain = [SecretsKey::plain(), draw(1)];
         let text = encryption(SecretsCipher::Secretbox, &plain).unwrap();
