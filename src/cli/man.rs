@@ -54,7 +54,7 @@ fn write_pages(directory: &Utf8Path) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
 
@@ -67,9 +67,7 @@ mod tests {
         let page = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
         assert!(page("regent.1").contains("regent\\-up(1)"));
         let build = page("regent-store-build.1");
-        assert!(
-            build.contains("\\-\\-check") && build.contains(".nf\nExamples:"),
-            "{build}"
-        );
+        assert_contains(&build, "\\-\\-check");
+        assert_contains(&build, ".nf\nExamples:");
     }
 }

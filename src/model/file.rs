@@ -216,7 +216,7 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::os::unix::net::UnixListener;
 
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_fails};
     use serde::Deserialize;
 
     use super::format::VersionField;
@@ -290,8 +290,7 @@ mod tests {
             }
         ));
         fs::write(&path, r#"{"word": "a"}"#).unwrap();
-        let error = read_versioned::<Known>(&path, &FORMAT).unwrap_err();
-        assert!(error.to_string().contains("version"), "{error}");
+        assert_fails(read_versioned::<Known>(&path, &FORMAT), "version");
     }
 
     /// A child that another thread is spawning must not keep the lock alive.

@@ -268,7 +268,7 @@ fn error_count(diagnostics: &Diagnostics) -> String {
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
 
@@ -376,7 +376,7 @@ mod tests {
                 panic!("{error}");
             };
             let message = diagnostics.iter().next().unwrap().to_string();
-            assert!(message.contains(expected), "{expected} in {message}");
+            assert_contains(&message, expected);
             assert_eq!(head(&file).unwrap().name.as_str(), "demo");
         }
     }

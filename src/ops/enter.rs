@@ -258,7 +258,7 @@ mod tests {
     use regent_model::config::Versions;
     use regent_model::fixture::planned;
     use regent_store::Store;
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
     use crate::ops::fixture;
@@ -284,10 +284,8 @@ mod tests {
         let store = state.join("store");
         let error = enter(&paths, &store, &wanted, &next, &Events::none());
         let error = error.unwrap_err().to_string();
-        assert!(
-            error.contains(&old.to_string()) && error.contains("--foo"),
-            "{error}"
-        );
+        assert_contains(&error, &old.to_string());
+        assert_contains(&error, "--foo");
         assert_eq!(Record::read(&paths).unwrap(), Some(record));
     }
 
@@ -339,7 +337,7 @@ mod tests {
         write(&record);
         let named = |message: &str| {
             for what in [&*name, "regent 0.0.1", "/elsewhere/regent.lock"] {
-                assert!(message.contains(what), "{message}");
+                assert_contains(message, what);
             }
         };
         named(&check(&paths, &store, &plan).unwrap_err().to_string());

@@ -126,6 +126,7 @@ impl Update {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::assert_contains;
     use regent_testing::http::Server;
 
     use super::*;
@@ -153,9 +154,6 @@ mod tests {
         let moved = serde_json::to_string(&update.look_up()).unwrap();
         assert_eq!(moved, r#"{"1.33":"1.33.4","1.34":"1.34.9"}"#);
         let warnings = format!("{:?}", Vec::from_iter(receiver.try_iter()));
-        assert!(
-            warnings.contains("Kubernetes 1.36 stays as it is"),
-            "{warnings}"
-        );
+        assert_contains(&warnings, "Kubernetes 1.36 stays as it is");
     }
 }

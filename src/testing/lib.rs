@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod assertions;
 pub mod authority;
 mod files;
 pub mod http;
@@ -12,6 +13,7 @@ mod settings;
 pub mod skipped;
 pub mod sshd;
 
+pub use assertions::{assert_contains, assert_fails, assert_lacks};
 pub use files::{TempDir, write_file};
 pub use scripts::write_scripts;
 pub use settings::{seeded, snapshots_in};

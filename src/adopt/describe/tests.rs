@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use regent_clients::kubernetes::KubeadmSettings;
 use regent_model::config::{Endpoint, MachineSpec};
 use regent_model::name::NodeName;
+use regent_testing::{assert_contains, assert_lacks};
 
 use super::*;
 use crate::recorded::{kubespray, planned, read, tutorial, with_a_second};
@@ -27,7 +28,7 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
         ["ip-192-0-2-21.example.org admin@192.0.2.21"]
     );
     assert_eq!(spec.kubeadm.extra_args.api_server["v"], "2");
-    assert!(text.contains("kube-flannel/kube-flannel-ds"), "{text}");
+    assert_contains(&text, "kube-flannel/kube-flannel-ds");
     // The plan's kubeadm settings equal the cluster's.
     let plan = planned(&text);
     let settings = KubeadmSettings::of(&plan).unwrap();
@@ -89,7 +90,7 @@ fn endpoint_may_be_one_of_several_nodes() {
         ("server2:6443", "198.51.100.12", "192.0.2.12:6443"),
     ] {
         let text = described(endpoint, known);
-        assert!(text.contains("own address"), "{text}");
+        assert_contains(&text, "own address");
         let spec = read(&text);
         assert_eq!(spec.control_plane.endpoint, Endpoint::None);
         let plan = planned(&text);
@@ -99,10 +100,10 @@ fn endpoint_may_be_one_of_several_nodes() {
     // `/etc/hosts` may point each node to itself, bypassing a load balancer.
     for known in ["127.0.0.1", "192.0.2.11", ""] {
         let text = described("api.example.org:6443", known);
-        assert!(text.contains("resolves to server1 itself"), "{text}");
+        assert_contains(&text, "resolves to server1 itself");
     }
     let text = described("", "");
-    assert!(text.contains("no `controlPlaneEndpoint`"), "{text}");
+    assert_contains(&text, "no `controlPlaneEndpoint`");
 }
 
 /// kubeadm's guide recommends this for a cluster that may become highly available: a name that resolves to the only
@@ -150,7 +151,7 @@ fn inexpressible_settings_become_comments() {
     (configuration["dns"], configuration["imageRepository"]) =
         (json!({}), json!("registry.k8s.io"));
     let plain = cluster.file();
-    assert!(!plain.contains("cannot express"), "{plain}");
+    assert_lacks(&plain, "cannot express");
 
     let configuration = &mut cluster.configuration;
     configuration["apiServer"]["extraEnvs"] = json!([{ "name": "TOKEN", "value": "secret" }]);
@@ -200,9 +201,7 @@ fn nodes_that_the_file_cannot_list_are_named() {
         node["status"]["addresses"][0]["address"] = json!("10.0.2.15");
     }
     let text = cluster.file();
-    assert!(
-        text.contains("needs `--node-ip`") && text.contains("windows1: it runs windows"),
-        "{text}"
-    );
+    assert_contains(&text, "needs `--node-ip`");
+    assert_contains(&text, "windows1: it runs windows");
     assert_eq!(planned(&text).nodes.len(), 1);
 }

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use regent_model::config::{KubernetesVersion, Machine};
-use regent_testing::TempDir;
+use regent_testing::{TempDir, assert_contains, assert_fails, assert_lacks};
 use serde_json::json;
 
 use super::*;
@@ -52,7 +52,7 @@ fn review(name: &str, text: &str) {
 fn configurations_become_labs() {
     for name in ["kubeadm-v1beta3", "kubeadm-defaults", "kind"] {
         let text = lab(&fixture(&format!("{name}.yaml"))).unwrap();
-        assert!(!text.contains("0123456789abcdef"), "{text}");
+        assert_lacks(&text, "0123456789abcdef");
         review(name, &text);
     }
 }
@@ -61,7 +61,7 @@ fn configurations_become_labs() {
 #[test]
 fn an_inventory_becomes_a_cluster_on_its_servers() {
     let text = servers(&fixture("hosts.json"), None).unwrap();
-    assert!(!text.contains("hunter2"), "{text}");
+    assert_lacks(&text, "hunter2");
     review("inventory", &text);
 }
 
@@ -73,15 +73,12 @@ fn an_inventory_needs_a_control_plane_and_an_endpoint() {
     let two = ["192.0.2.1", "192.0.3.2"];
     let error = servers(&list("web", &two), None).unwrap_err();
     assert!(error.ends_with("its groups are: web"), "{error}");
-    let error = servers(&list("k8s-masters", &two), None).unwrap_err();
-    assert!(error.contains("endpoint"), "{error}");
+    assert_fails(servers(&list("k8s-masters", &two), None), "endpoint");
     let text = servers(&list("k8s-masters", &two), Some("192.0.2.9")).unwrap();
-    assert!(
-        text.contains("192.0.2.0/23") && text.contains("schedulable: true"),
-        "{text}"
-    );
+    assert_contains(&text, "192.0.2.0/23");
+    assert_contains(&text, "schedulable: true");
     let text = servers(&list("control_plane", &two[..1]), None).unwrap();
-    assert!(text.contains("endpoint: none"), "{text}");
+    assert_contains(&text, "endpoint: none");
 }
 
 #[test]
@@ -89,7 +86,7 @@ fn both_kubeadm_versions_and_a_configmap_mean_the_same() {
     let document =
         |flags: &str| format!("kind: ClusterConfiguration\nscheduler: {{extraArgs: {flags}}}\n");
     let expected = lab(&document("{v: 4}")).unwrap();
-    assert!(expected.contains("v: \"4\""), "{expected}");
+    assert_contains(&expected, "v: \"4\"");
     let listed = document("[{name: v, value: '4'}]");
     let stored =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"ClusterConfiguration": listed}});
@@ -139,23 +136,21 @@ apiServer:
 #[test]
 fn a_file_goes_into_the_volume_that_is_mounted_deepest() {
     let text = with_audit_policy(1 << 20);
-    assert!(text.contains("path: /srv/inner/audit.yaml"), "{text}");
+    assert_contains(&text, "path: /srv/inner/audit.yaml");
 }
 
 #[test]
 fn a_file_that_up_would_refuse_is_not_carried_over() {
     let text = with_audit_policy((1 << 20) + 1);
-    assert!(text.contains("the file is larger than 1 MiB"), "{text}");
-    assert!(!text.contains("from: audit.yaml"), "{text}");
+    assert_contains(&text, "the file is larger than 1 MiB");
+    assert_lacks(&text, "from: audit.yaml");
 }
 
 #[test]
 fn a_key_cannot_escape_from_the_comment() {
     let text = lab("kind: ClusterConfiguration\n\"a\\nmanifests: evil\\n#\": 1\n").unwrap();
-    assert!(
-        text.contains("manifests: evil") && !text.contains("\nmanifests"),
-        "{text}"
-    );
+    assert_contains(&text, "manifests: evil");
+    assert_lacks(&text, "\nmanifests");
 }
 
 fn any_value() -> impl Strategy<Value = Value> {

@@ -1,6 +1,7 @@
 //! One test for each way in which people set up kubeadm clusters.
 
 use regent_model::config::{Architecture, Endpoint, Install, KubeProxyMode};
+use regent_testing::{assert_contains, assert_lacks};
 use serde_json::{Value, json};
 
 use super::*;
@@ -65,7 +66,7 @@ fn an_older_cluster_is_described_but_not_changed() {
     let spec = read(&text);
     assert_eq!(spec.kubernetes.tag(), "v1.28.15");
     assert_eq!(spec.kubeadm.extra_args.api_server["v"], "2");
-    assert!(!text.contains("cannot express"), "{text}");
+    assert_lacks(&text, "cannot express");
     assert!(is_read_only(&cluster, "it runs Kubernetes 1.28.15"));
 }
 
@@ -151,7 +152,7 @@ fn kube_vip_keeps_the_endpoint() {
         deploy(&mut cluster);
         let text = cluster.file();
         assert_eq!(read(&text).load_balancer.external, "192.0.2.9".parse().ok());
-        assert!(text.contains("kube-vip keeps"), "{text}");
+        assert_contains(&text, "kube-vip keeps");
         assert_eq!(cluster.ruled_out(), []);
     }
 }
@@ -283,10 +284,8 @@ fn ports_and_directories_come_from_the_static_pods() {
     let etcd = json!({ "metadata": { "labels": { "component": "etcd" } }, "spec": { "volumes": volumes } });
     cluster.pods.push(etcd);
     let text = cluster.file();
-    assert!(
-        text.contains("bindPort: 8443") && text.contains("etcdDataDir: /data/etcd"),
-        "{text}"
-    );
+    assert_contains(&text, "bindPort: 8443");
+    assert_contains(&text, "etcdDataDir: /data/etcd");
     assert_eq!(cluster.ruled_out(), []);
     cluster
         .pods

@@ -36,6 +36,7 @@ impl From<OwnershipError> for Failure {
 #[cfg(test)]
 mod tests {
     use regent_infra::lab::{LabPaths, root_registration};
+    use regent_testing::assert_contains;
 
     use super::*;
 
@@ -49,10 +50,7 @@ mod tests {
         };
         let hints = Failure::from(error).hints().join("\n");
         let moved = "mv -T /var/lib/regent/labs/prod '/home/a b/.local/state/regent/labs/prod'";
-        assert!(hints.contains(moved), "{hints}");
-        assert!(
-            hints.contains("rm -f /run/regent/labs/prod.json"),
-            "{hints}"
-        );
+        assert_contains(&hints, moved);
+        assert_contains(&hints, "rm -f /run/regent/labs/prod.json");
     }
 }

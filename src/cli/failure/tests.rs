@@ -1,4 +1,5 @@
 use regent_model::fixture::planned;
+use regent_testing::{assert_contains, assert_lacks};
 
 use super::*;
 
@@ -27,10 +28,10 @@ fn an_api_failure_on_the_node_gets_no_ssh_hint() {
         said: "x509: certificate has expired".to_owned(),
     };
     let silent = Failure::from(regent_adopt::AdoptError::Silent(refused())).text();
-    assert!(silent.contains("certs check-expiration"), "{silent}");
-    assert!(!silent.contains("ssh"), "{silent}");
+    assert_contains(&silent, "certs check-expiration");
+    assert_lacks(&silent, "ssh");
     let closed = Failure::from(regent_adopt::AdoptError::Look(refused())).text();
-    assert!(closed.contains("ssh"), "{closed}");
+    assert_contains(&closed, "ssh");
 }
 
 /// Hints can contain a node's output, such as why it could not be healed.
@@ -63,12 +64,12 @@ fn an_unhealthy_cluster_suggests_logs_and_replace() {
         Failure::from(error).text()
     };
     let member = unhealthy("etcd: no healthy voting member: m2");
-    assert!(member.contains("etcd keeps running without"), "{member}");
+    assert_contains(&member, "etcd keeps running without");
     let node = unhealthy("nodes: not ready: w1");
-    assert!(!node.contains("etcd keeps running"), "{node}");
+    assert_lacks(&node, "etcd keeps running");
     for output in [member, node] {
         for way in ["`regent logs NODE`", "`regent replace NODE`"] {
-            assert!(output.contains(way), "{output}");
+            assert_contains(&output, way);
         }
     }
 }
@@ -96,8 +97,8 @@ fn skipping_a_minor_version_suggests_the_next_one() {
     let of = |version: &str| planned(|spec| spec.kubernetes = version.parse().unwrap());
     let changes = regent_model::plan::difference(&of("1.34"), &of("1.36"));
     let text = Failure::from(regent_reconcile::ReconcileError::Changed(changes)).text();
-    assert!(text.contains("kubernetes: 1.34."), "{text}");
-    assert!(text.contains("set the next minor version"), "{text}");
+    assert_contains(&text, "kubernetes: 1.34.");
+    assert_contains(&text, "set the next minor version");
 }
 
 /// A moved store can be mounted at its old path, so the hint must not suggest `regent down`.
@@ -133,7 +134,7 @@ fn suggested_commands_act_on_the_same_lab() {
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
     let wrong = regent_model::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
     let output = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
-    assert!(output.contains("`regent -f edge.yaml up` adds"), "{output}");
+    assert_contains(&output, "`regent -f edge.yaml up` adds");
 }
 
 #[test]
@@ -185,8 +186,6 @@ fn a_machine_that_does_not_boot_shows_its_console_and_offers_containers() {
         }),
     };
     let text = Failure::from(crate::ops::up::UpError::NoBoot(error.into())).text();
-    assert!(
-        text.contains("Kernel panic") && text.contains("`lxc`"),
-        "{text}"
-    );
+    assert_contains(&text, "Kernel panic");
+    assert_contains(&text, "`lxc`");
 }

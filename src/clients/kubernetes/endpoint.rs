@@ -260,6 +260,7 @@ fn named_in(kubeconfig: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::assert_contains;
     use regent_testing::authority::Authority;
 
     use super::*;
@@ -314,10 +315,7 @@ mod tests {
             Some("api.example.org"),
         );
         assert_eq!(read(&after), serde_json::to_value(before).unwrap());
-        assert!(
-            after.contains("server: https://198.18.0.10:8443"),
-            "{after}"
-        );
+        assert_contains(&after, "server: https://198.18.0.10:8443");
         // The key comes last, so that a truncated file lacks it.
         let last = after.lines().last().unwrap().trim_start();
         assert!(last.starts_with("client-key-data: "), "{last}");

@@ -138,8 +138,8 @@ fn has_expired(user: &AuthInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::TempDir;
     use regent_testing::authority::Authority;
+    use regent_testing::{TempDir, assert_lacks};
 
     use super::*;
 
@@ -172,7 +172,7 @@ mod tests {
         let spoilt = format!("{text}- name: [\n");
         std::fs::write(&path, &spoilt).unwrap();
         let error = whole(&path).unwrap_err();
-        assert!(!error.contains(&key(&text)[30..60]), "{error}");
+        assert_lacks(&error, &key(&text)[30..60]);
         // A file with another server is still complete.
         assert_eq!(
             examined(&text.replace("198.18.0.10", "198.18.0.11")),

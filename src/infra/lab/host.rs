@@ -316,7 +316,7 @@ fn write<T: Serialize>(file: &Utf8Path, value: &T) -> Result<(), LabError> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
 
@@ -368,7 +368,7 @@ pub(super) mod tests {
             host.is_ours(&one).unwrap_err(),
             host.registered(&one).unwrap_err(),
         ] {
-            assert!(error.to_string().contains(file.as_str()), "{error}");
+            assert_contains(&error.to_string(), file.as_str());
         }
         assert_eq!(fs::read_to_string(&file).unwrap(), "{\"root\":");
         // Another lab's damaged registration counts as a running lab.

@@ -1,6 +1,7 @@
 use regent_model::config::{ClusterSpec, PodNetwork};
 use regent_model::fixture::planned;
 use regent_model::plan::Plan;
+use regent_testing::assert_fails;
 
 use super::*;
 
@@ -305,11 +306,7 @@ fn host_names_must_be_able_to_name_nodes() {
     );
     let same = "root@10.0.0.1 and root@10.0.0.2 have the same host name, debian";
     assert_eq!(described("Debian").unwrap_err(), same);
-    assert!(
-        described("web_1")
-            .unwrap_err()
-            .contains("root@10.0.0.2 cannot name a Node")
-    );
+    assert_fails(described("web_1"), "root@10.0.0.2 cannot name a Node");
 }
 
 #[test]

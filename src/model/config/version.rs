@@ -302,6 +302,8 @@ impl Spelling for KubernetesVersion {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::{assert_contains, assert_fails};
+
     use super::*;
 
     #[test]
@@ -356,16 +358,11 @@ mod tests {
     fn a_trailing_zero_is_not_lost() {
         let (version, warning) = loaded("1.90").unwrap();
         assert_eq!(version, "1.90.0");
-        assert!(
-            warning.contains("Kubernetes 1.90 is newer than this regent"),
-            "{warning}"
-        );
+        assert_contains(&warning, "Kubernetes 1.90 is newer than this regent");
         let refused = loaded("1.30").unwrap_err();
-        assert!(
-            refused.contains("version 1.30 is not") && refused.contains("of 1.31 to 1."),
-            "{refused}"
-        );
-        assert!(loaded("1.4").unwrap_err().contains("if this was 1.40"));
+        assert_contains(&refused, "version 1.30 is not");
+        assert_contains(&refused, "of 1.31 to 1.");
+        assert_fails(loaded("1.4"), "if this was 1.40");
     }
 
     /// WORDS

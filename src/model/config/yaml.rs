@@ -112,6 +112,8 @@ pub fn without_lines(error: serde_saphyr::Error) -> serde_saphyr::Error {
 mod tests {
     use std::collections::BTreeMap;
 
+    use regent_testing::{assert_contains, assert_lacks};
+
     use super::*;
 
     #[test]
@@ -193,9 +195,7 @@ mod tests {
     fn an_error_does_not_repeat_the_lines_around_it() {
         let error = from_str::<(String, bool)>("- c2VjcmV0\n- yes\n").unwrap_err();
         let message = crate::event::chain(&error);
-        assert!(
-            message.contains("line 2") && !message.contains("c2VjcmV0"),
-            "{message}"
-        );
+        assert_contains(&message, "line 2");
+        assert_lacks(&message, "c2VjcmV0");
     }
 }

@@ -3,7 +3,7 @@ use std::io::Write as _;
 use proptest::prelude::*;
 use regent_infra::lab::fixture::recorded;
 use regent_model::fixture::planned;
-use regent_testing::TempDir;
+use regent_testing::{TempDir, assert_contains};
 
 use super::*;
 use crate::ops::fixture::tar_of;
@@ -67,7 +67,7 @@ fn unusable_input_is_explained_and_leaves_no_file() {
         (absurd.as_bytes(), "the disk is full"),
     ] {
         let message = chain(&save(bytes, &directory).unwrap_err());
-        assert!(message.contains(expected), "{message}");
+        assert_contains(&message, expected);
         assert_eq!(directory.read_dir().unwrap().count(), 0);
     }
 }

@@ -54,8 +54,8 @@ pub(super) fn read(
 mod tests {
     use std::fs;
 
-    use regent_testing::TempDir;
     use regent_testing::authority::Authority;
+    use regent_testing::{TempDir, assert_contains, assert_fails, assert_lacks};
 
     use super::*;
 
@@ -77,17 +77,13 @@ mod tests {
 
         write("client.key", other.key.serialize_pem());
         let error = read(directory, &spec).unwrap_err().to_string();
-        assert!(
-            error.contains("client.key") && !error.contains("BEGIN"),
-            "{error}"
-        );
+        assert_contains(&error, "client.key");
+        assert_lacks(&error, "BEGIN");
         write("client.crt", ended.certificate.pem());
         write("client.key", ended.key.serialize_pem());
-        let error = read(directory, &spec).unwrap_err().to_string();
-        assert!(error.contains("expired at 2020-01-01"), "{error}");
+        assert_fails(read(directory, &spec), "expired at 2020-01-01");
         fs::remove_file(directory.join("ca.crt")).unwrap();
-        let error = read(directory, &spec).unwrap_err().to_string();
-        assert!(error.contains("ca.crt"), "{error}");
+        assert_fails(read(directory, &spec), "ca.crt");
     }
 
     fn external() -> ExternalEtcdSpec {

@@ -209,7 +209,7 @@ pub(in crate::ops) fn full(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_fails};
 
     use super::*;
     use crate::ops::fixture::tar_of;
@@ -260,8 +260,7 @@ mod tests {
             r#"[{"Config": "c", "RepoTags": ["app:1"]}]"#,
         );
         let arm = ("c", r#"{"architecture": "arm64"}"#);
-        let refused = names(&[arm, saved]).unwrap_err();
-        assert!(refused.contains("its images are for arm64"), "{refused}");
+        assert_fails(names(&[arm, saved]), "its images are for arm64");
         // An image may support several architectures.
         let own = ("d", r#"{"architecture": "amd64"}"#);
         assert_eq!(names(&[own, arm, saved]).unwrap().len(), 1);
@@ -297,7 +296,6 @@ mod tests {
         let error = read(&root, &["none.tar".into()]).unwrap_err();
         assert!(matches!(error, ReferencedFileError::Read { .. }), "{error}");
         std::fs::write(root.join("a.tar"), vec![31_u8; 2048]).unwrap();
-        let error = read(&root, &["a.tar".into()]).unwrap_err().to_string();
-        assert!(error.contains("not a complete tar archive"), "{error}");
+        assert_fails(read(&root, &["a.tar".into()]), "not a complete tar archive");
     }
 }

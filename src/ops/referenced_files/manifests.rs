@@ -127,7 +127,7 @@ fn defect(object: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
 
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
 
@@ -180,7 +180,7 @@ mod tests {
             "/apps/7.yaml:1: this is a regent cluster file",
             "/apps/kustomization.yaml: kustomizations are not supported",
         ] {
-            assert!(message.contains(expected), "{expected} in {message}");
+            assert_contains(&message, expected);
         }
         assert_eq!(message.lines().count(), 8);
     }

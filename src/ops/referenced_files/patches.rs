@@ -161,7 +161,7 @@ fn operation_defect(operation: &Value) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
 
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains, assert_fails};
 
     use super::*;
 
@@ -242,7 +242,7 @@ mod tests {
             "/etcd 5.yaml: the file name may contain only",
             "/more: kubeadm does not read patches in subdirectories",
         ] {
-            assert!(error.contains(expected), "{expected} in {error}");
+            assert_contains(&error, expected);
         }
         assert_eq!(error.lines().count(), 15);
     }
@@ -267,11 +267,7 @@ mod tests {
             patches(version, &[("kubeproxydaemonset.yaml", PART)])
         };
         assert_eq!(read_at("1.37.2").unwrap().len(), 1);
-        let error = read_at("1.36.3").unwrap_err();
-        assert!(
-            error.contains("patch target of kubeadm 1.36.3: etcd"),
-            "{error}"
-        );
+        assert_fails(read_at("1.36.3"), "patch target of kubeadm 1.36.3: etcd");
     }
 
     #[test]

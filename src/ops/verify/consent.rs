@@ -101,6 +101,7 @@ mod tests {
     use regent_infra::provider;
     use regent_model::config::Connect;
     use regent_model::fixture::planned;
+    use regent_testing::assert_contains;
     use regent_verify::DEFAULT_MATRIX;
 
     use super::*;
@@ -131,10 +132,7 @@ mod tests {
         );
         assert!(pause(Target::AnyWorker).contains("loses 1 of"));
         let of_pod = pause("pod:shop/app=web".parse().unwrap());
-        assert!(
-            of_pod.contains("of pod:shop/app=web: it loses 1 of"),
-            "{of_pod}"
-        );
+        assert_contains(&of_pod, "of pod:shop/app=web: it loses 1 of");
         let mut adopted = plan.clone();
         adopted.nodes[0].adopted = true;
         let full = Scenario::new(Fault::Node {
@@ -143,7 +141,7 @@ mod tests {
         });
         assert!(impact(&adopted, &[full]).contains("all other workloads"));
         let words = described(Scenario::restart_load_balancer());
-        assert!(words.contains("every connection"), "{words}");
+        assert_contains(&words, "every connection");
         let matrix = Matrix::wanted(DEFAULT_MATRIX, "matrix.yaml".into()).unwrap();
         let mut servers = plan.clone();
         servers.connect = Connect::Machines;

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use regent_model::event::chain;
-use regent_testing::TempDir;
 use regent_testing::http::{Reply, Request, Server};
+use regent_testing::{TempDir, assert_contains, assert_fails};
 
 use super::request::retry_after;
 use super::*;
@@ -86,7 +86,7 @@ fn a_truncated_file_is_an_error_and_the_next_run_resumes_it() {
     let error = bench.get(short.base()).unwrap_err();
     assert!(!error.is_unreachable());
     let text = error.to_string();
-    assert!(text.contains("truncated: it ended after 4 of 10"), "{text}");
+    assert_contains(&text, "truncated: it ended after 4 of 10");
 
     let good = Server::answering(|it| ranged(it, 10));
     bench.get(good.base()).unwrap();
@@ -124,8 +124,7 @@ fn a_busy_server_gets_the_time_that_it_asks_for() {
     assert!(begun.elapsed() >= Duration::from_secs(1));
 
     let later = Server::answering(|_| Reply::new(429, "").with("Retry-After", 3600));
-    let error = Bench::new().get(later.base()).unwrap_err();
-    assert!(error.to_string().contains("retry after 3600 s"), "{error}");
+    assert_fails(Bench::new().get(later.base()), "retry after 3600 s");
     assert_eq!(later.requests().len(), 1);
     assert!(retry_after("Fri, 31 Dec 2100 23:59:59 GMT").unwrap() > FAST.longest_pause);
     assert_eq!(retry_after("soon"), None);
@@ -288,11 +287,10 @@ fn a_private_ca_must_be_named_and_https_stays_https() {
         "{error}"
     );
     assert_eq!(trusting(&ca).unwrap().text(&url).unwrap(), "ok");
-    let error = trusting("not PEM").unwrap_err().to_string();
-    assert!(error.contains("downloads.caFile"), "{error}");
+    assert_fails(trusting("not PEM"), "downloads.caFile");
 
     let (url, ca) =
         tls_server("HTTP/1.1 302 -\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n");
     let error = trusting(&ca).unwrap().text(&url).unwrap_err().to_string();
-    assert!(error.contains("from HTTPS to plain HTTP"), "{error}");
+    assert_contains(&error, "from HTTPS to plain HTTP");
 }

@@ -1,5 +1,5 @@
-use regent_testing::TempDir;
 use regent_testing::http::{Reply, Server};
+use regent_testing::{TempDir, assert_contains, assert_fails, assert_lacks};
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn file_missing_from_every_mirror_names_the_fixes() {
         "regent lock --update",
         "REGENT_DEBIAN_MIRRORS",
     ] {
-        assert!(text.contains(part), "{text}");
+        assert_contains(&text, part);
     }
 }
 
@@ -92,8 +92,7 @@ fn failing_mirror_does_not_count_as_missing_file() {
     let absent = mirror(404, b"");
     let good = mirror(200, BODY);
     let offered = |bases: &[&str]| fetcher(bases).is_offered("pool/p.deb");
-    let error = offered(&[ill.base(), absent.base()]).unwrap_err();
-    assert!(error.to_string().contains("503"), "{error}");
+    assert_fails(offered(&[ill.base(), absent.base()]), "503");
     assert!(!offered(&[absent.base()]).unwrap());
     assert!(offered(&[ill.base(), good.base()]).unwrap());
 }
@@ -105,8 +104,8 @@ fn mirror_password_is_redacted() {
     let named = |mirror: &Server| mirror.base().replace("://", "://ada:secret@");
     for base in [named(&absent), named(&other)] {
         let message = fetch(&[&base]).0.unwrap_err().to_string();
-        assert!(message.contains("http://127.0.0.1:"), "{message}");
-        assert!(!message.contains("secret"), "{message}");
+        assert_contains(&message, "http://127.0.0.1:");
+        assert_lacks(&message, "secret");
     }
     assert_eq!(Mirrors::told("https://a:b@c"), "https://c");
     assert_eq!(Mirrors::told("https://c/d@e"), "https://c/d@e");

@@ -141,7 +141,7 @@ impl Components {
 
 #[cfg(test)]
 mod tests {
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_fails};
 
     use super::*;
 
@@ -170,8 +170,7 @@ mod tests {
             ("echo r/coredns:v1.12.0; echo r/pause:3.10", "no valid etcd"),
             ("echo 'r/coredns:v1/../x'", "no valid coredns"),
         ] {
-            let error = ask_stand_in(script).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
+            assert_fails(ask_stand_in(script), expected);
         }
     }
 

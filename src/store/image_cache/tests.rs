@@ -1,5 +1,5 @@
 use regent_model::file::write_json;
-use regent_testing::{TempDir, write_file};
+use regent_testing::{TempDir, assert_fails, write_file};
 use serde_json::json;
 
 use super::*;
@@ -65,8 +65,7 @@ fn pinned_files_copy_an_image_to_another_cache() {
     // The index, the manifest, the configuration and two layers.
     assert_eq!(files.len(), 5);
     for (digest, path) in &files {
-        let error = to.cache.pinned_files(&pins).unwrap_err().to_string();
-        assert!(error.contains("a part of example.com/app:1"), "{error}");
+        assert_fails(to.cache.pinned_files(&pins), "a part of example.com/app:1");
         to.cache.add(*digest, File::open(path).unwrap()).unwrap();
     }
     assert_eq!(to.cache.pinned_files(&pins).unwrap().len(), 5);
@@ -77,7 +76,7 @@ fn pinned_files_copy_an_image_to_another_cache() {
 fn content_with_another_digest_is_not_stored() {
     let scratch = Scratch::new();
     let error = scratch.cache.add(Digest::of(b"layer"), &b"forged"[..]);
-    assert!(error.unwrap_err().to_string().contains("should be sha256:"));
+    assert_fails(error, "should be sha256:");
     assert_eq!(fs::read_dir(scratch.cache.directory()).unwrap().count(), 0);
 }
 

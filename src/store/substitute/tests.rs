@@ -3,8 +3,8 @@
 use std::fs;
 
 use regent_model::event::chain;
-use regent_testing::TempDir;
 use regent_testing::registry::{Options, Registry};
+use regent_testing::{TempDir, assert_contains};
 
 use super::*;
 use crate::Sha256;
@@ -102,16 +102,13 @@ fn a_miss_is_explained_and_left_to_the_build() {
     ] {
         let (missing, messages) = setup.supply(pins, OnMiss::Build).unwrap();
         assert_eq!(missing, ["go", "kubelet"]);
-        assert!(messages.contains(reason), "{messages}");
+        assert_contains(&messages, reason);
         assert!(chain(&setup.supply(pins, OnMiss::Fail).unwrap_err()).contains(reason));
     }
     setup.registry.stop();
     let (missing, messages) = setup.supply(&pins, OnMiss::Build).unwrap();
     assert_eq!(missing, ["go", "kubelet"]);
-    assert!(
-        messages.contains("warning: skipping the cache"),
-        "{messages}"
-    );
+    assert_contains(&messages, "warning: skipping the cache");
 }
 
 #[test]

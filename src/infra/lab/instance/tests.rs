@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use regent_model::config::MachineAddress;
 use regent_model::fixture::planned;
-use regent_testing::TempDir;
+use regent_testing::{TempDir, assert_contains, assert_fails};
 
 use super::*;
 use crate::lab::fixture::{kept, recorded, scratch};
@@ -35,8 +35,7 @@ fn a_lab_is_lent_for_a_while() {
     let borrowed = Lab::hold(&paths).unwrap().unwrap();
     drop(lent);
     drop(lab);
-    let refused = Lab::hold(&paths).unwrap_err().to_string();
-    assert!(refused.contains(paths.lock_below().as_str()), "{refused}");
+    assert_fails(Lab::hold(&paths), paths.lock_below().as_str());
     assert!(busy(lock(&paths).map(|_| None)), "taken down");
     drop(borrowed);
     drop(Lab::hold(&paths).unwrap());
@@ -82,11 +81,11 @@ fn a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     private_directory(&paths.node(&"m1".parse().unwrap())).unwrap();
     let error = check_complete(&paths, None, None).unwrap_err();
     let message = error.to_string();
-    assert!(message.contains(paths.record().as_str()), "{message}");
+    assert_contains(&message, paths.record().as_str());
     let record = Record::new(&paths, Connection::new(Driver::Lxc)).unwrap();
     let error = check_complete(&paths, Some(&record), None).unwrap_err();
     let message = error.to_string();
-    assert!(message.contains(paths.secrets().as_str()), "{message}");
+    assert_contains(&message, paths.secrets().as_str());
 }
 
 /// SECRETS. The nodes may be on a remote host, with no trace in the lab's directory.
@@ -252,8 +251,8 @@ fn only_the_lock_s_holder_changes_a_lab() {
     let holding = Lab::hold(&paths).unwrap().unwrap();
     let error = Lab::hold(&paths).unwrap_err().to_string();
     let id = std::process::id();
-    assert!(error.contains(&format!("process {id} (")), "{error}");
-    assert!(error.contains(") since "), "{error}");
+    assert_contains(&error, &format!("process {id} ("));
+    assert_contains(&error, ") since ");
     Lab::find(&paths).unwrap().unwrap();
 
     holding.record_fault(fault()).unwrap();

@@ -223,7 +223,7 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use regent_model::config::RemoteUri;
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, assert_contains};
 
     use super::*;
     use camino::Utf8Path;
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(ssh.run("asking", "echo a; echo b >&2").unwrap(), "a\nb\n");
         let arguments = fs::read_to_string(directory.join("arguments")).unwrap();
         let end = "-p 2222 -l root -i /key -- host exec /bin/sh -c ";
-        assert!(arguments.contains(end), "{arguments}");
+        assert_contains(&arguments, end);
         let forwards = fs::read_to_string(directory.join("forwards")).unwrap();
         assert!(
             forwards.ends_with("-L /run/a:198.18.0.21:22 -- host\n"),

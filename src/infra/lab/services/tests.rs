@@ -1,4 +1,4 @@
-use regent_testing::{TempDir, skipped};
+use regent_testing::{TempDir, assert_fails, skipped};
 
 use super::*;
 use crate::lab::holder::START;
@@ -95,8 +95,7 @@ fn a_service_has_the_host_network_and_ends_with_the_holder() {
 fn a_failed_start_quotes_the_log() {
     let Some(bench) = Bench::start() else { return };
     let service = shell("echo no such device >&2; exit 1");
-    let error = bench.services.ensure(&service).unwrap_err().to_string();
-    assert!(error.contains("it exited: no such device"), "{error}");
+    assert_fails(bench.services.ensure(&service), "it exited: no such device");
 }
 
 /// After a reboot, the PID file may name an unrelated process.

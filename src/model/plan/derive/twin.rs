@@ -193,6 +193,8 @@ fn balancer(cluster: &Plan) -> Option<NodePlan> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::assert_fails;
+
     use super::*;
     use crate::config::{Endpoint, MachineSpec};
     use crate::fixture::adopted;
@@ -286,10 +288,6 @@ mod tests {
             adopted(spec);
             spec.network.pod_subnet = "10.244.0.0/24".parse().unwrap();
         });
-        let message = twin(&wide).unwrap_err().to_string();
-        assert!(
-            message.contains(" would not get its own pod subnet"),
-            "{message}"
-        );
+        assert_fails(twin(&wide), " would not get its own pod subnet");
     }
 }

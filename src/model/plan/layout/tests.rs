@@ -1,3 +1,5 @@
+use regent_testing::{assert_contains, assert_fails, assert_lacks};
+
 use super::*;
 use crate::plan::derive::{NoTwin, twin, twin_notes};
 use crate::plan::render::kubeadm::configuration;
@@ -98,8 +100,7 @@ fn only_the_virtual_ip_and_the_bridge_need_one_subnet() {
             "`network.cidr` is missing",
         ),
     ] {
-        let refused = read(edits).unwrap_err();
-        assert!(refused.contains(reason), "{refused}");
+        assert_fails(read(edits), reason);
     }
 }
 
@@ -109,16 +110,16 @@ fn ranges_may_overlap_the_servers_only_with_their_own_cni() {
     assert!(read(&[]).unwrap().0.removable_pod_range().is_some());
     for key in ["podSubnet", "serviceSubnet"] {
         let (plan, warnings) = with_network(&format!("{key}: 192.168.0.0/16")).unwrap();
-        assert!(warnings.contains("overlaps network.cidr"), "{warnings}");
+        assert_contains(&warnings, "overlaps network.cidr");
         assert_eq!(plan.removable_pod_range().is_none(), key == "podSubnet");
         assert_routable(&twin(&plan).unwrap());
     }
     let (plan, warnings) = read(&[("cidr: 192.168.1.0/24", "podSubnet: 192.168.0.0/16")]).unwrap();
-    assert!(warnings.contains("contains the server"), "{warnings}");
+    assert_contains(&warnings, "contains the server");
     assert_eq!(plan.removable_pod_range(), None);
     // regent's own pod network would route the LAN to a node.
     let refused = read(&[("cni: none", "podSubnet: 192.168.0.0/16")]).unwrap_err();
-    assert!(refused.contains("error: network.podSubnet"), "{refused}");
+    assert_contains(&refused, "error: network.podSubnet");
 }
 
 /// Kubespray's pod range has only 64 subnets.
@@ -144,10 +145,8 @@ fn dual_stack_ranges_reach_kubeadm_in_their_order_and_twins_run_ipv4() {
         assert_eq!(warnings, "");
         assert_eq!(plan.network.pod_subnet, single.network.pod_subnet);
         let written = configuration(&plan).unwrap();
-        assert!(
-            written.contains(pods) && written.contains(services),
-            "{written}"
-        );
+        assert_contains(&written, pods);
+        assert_contains(&written, services);
         let recorded = serde_json::to_value(&plan).unwrap();
         assert_eq!(serde_json::from_value::<Plan>(recorded).unwrap(), plan);
         let changed = ["network.podSubnet", "network.serviceSubnet"];
@@ -177,18 +176,16 @@ fn unusable_ipv6_ranges_are_refused_with_the_reason() {
             "IPv6 range overlaps",
         ),
     ] {
-        let refused = with_network(keys).unwrap_err();
-        assert!(refused.contains(reason), "{refused}");
+        assert_fails(with_network(keys), reason);
     }
     let bridge = read(&[("cni: none", "podSubnet: '10.1.0.0/16,fd00::/56'")]);
-    assert!(bridge.unwrap_err().contains("IPv4 only"));
+    assert_fails(bridge, "IPv4 only");
     let first = (
         "cni: none",
         "cni: none, serviceSubnet: 'fd00::/112,10.96.0.0/12'",
     );
     read(&[first]).unwrap();
-    let refused = read(&[first, FAR[0], FAR[1]]).unwrap_err();
-    assert!(refused.contains("advertise an IPv6 address"), "{refused}");
+    assert_fails(read(&[first, FAR[0], FAR[1]]), "advertise an IPv6 address");
 }
 
 #[test]
@@ -237,5 +234,5 @@ fn dangerous_ports_and_directories_are_refused() {
 fn the_certificate_directory_is_not_mounted_twice() {
     let keys = "certificatesDir: /etc/kubernetes/ssl, extraArgs: {apiServer: {oidc-ca-file: /etc/kubernetes/ssl/oidc.crt}}";
     let written = configuration(&with_kubeadm(keys).unwrap().0).unwrap();
-    assert!(!written.contains("extraVolumes"), "{written}");
+    assert_lacks(&written, "extraVolumes");
 }

@@ -1,7 +1,7 @@
 //! Builds from a mirror on loopback that has dropped a pinned package.
 
-use regent_testing::TempDir;
 use regent_testing::http::Server;
+use regent_testing::{TempDir, assert_contains, assert_fails};
 
 use super::*;
 use crate::fetch::Sources;
@@ -107,8 +107,7 @@ impl Machine {
 
     /// Expects a build to fail with `part` in its message, and to record nothing.
     fn assert_fails(&self, part: &str) {
-        let message = self.build().unwrap_err().to_string();
-        assert!(message.contains(part), "{message}");
+        assert_fails(self.build(), part);
         assert!(!self.selector().record().exists());
     }
 }
@@ -130,7 +129,7 @@ fn without_the_archive_current_versions_are_recorded_and_reused() {
         assert_eq!(machine.build().unwrap(), CURRENT);
         let (messages, record) = (machine.messages.take(), machine.selector().record());
         for part in [&file(PINNED), record.as_str(), "--locked"] {
-            assert!(messages.contains(part), "{messages}");
+            assert_contains(&messages, part);
         }
 
         machine.indexed = "1.0-3";
@@ -196,6 +195,5 @@ fn a_damaged_record_is_an_error_with_its_path() {
     machine.build().unwrap();
     let record = machine.selector().record();
     fs::write(&record, "{").unwrap();
-    let message = machine.build().unwrap_err().to_string();
-    assert!(message.contains(record.as_str()), "{message}");
+    assert_fails(machine.build(), record.as_str());
 }

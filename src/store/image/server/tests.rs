@@ -8,7 +8,7 @@ use regent_model::config::{Architecture, Driver, Install, KubernetesVersion, Mac
 use regent_model::event::Events;
 use regent_model::fixture::planned;
 use regent_model::plan::{NodeRole, Plan};
-use regent_testing::TempDir;
+use regent_testing::{TempDir, assert_contains};
 
 use super::debian::ForeignPackages;
 use super::portable::PortableTools;
@@ -202,7 +202,7 @@ fn a_tool_runs_under_its_own_name_with_its_own_libraries() {
         store.realise(&Derivation::build("tools", tools).unwrap(), &Events::none())
     };
     let error = regent_model::event::chain(&realise("absent").unwrap_err());
-    assert!(error.contains("absent is missing"), "{error}");
+    assert_contains(&error, "absent is missing");
 
     // The copy is made by another process: a file that this one has written may still be open in a forked child.
     let (tools, copy) = (realise("cat").unwrap(), root.join("opt"));
@@ -215,8 +215,5 @@ fn a_tool_runs_under_its_own_name_with_its_own_libraries() {
         .output();
     let stdout = String::from_utf8(output.unwrap().stdout).unwrap();
     assert!(stdout.starts_with("cat\n"), "{stdout}");
-    assert!(
-        stdout.contains(copy.join("lib/libc.so.6").as_str()),
-        "{stdout}"
-    );
+    assert_contains(&stdout, copy.join("lib/libc.so.6").as_str());
 }

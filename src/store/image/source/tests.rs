@@ -10,8 +10,8 @@ use std::sync::Arc;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use regent_model::fixture::planned;
-use regent_testing::TempDir;
 use regent_testing::http::{Reply, Server};
+use regent_testing::{TempDir, assert_contains, assert_fails, assert_lacks};
 use serde_json::json;
 
 use super::*;
@@ -173,7 +173,7 @@ impl Project {
 
     fn assert_reported(&self, expected: &str) {
         let message = self.messages.take();
-        assert!(message.contains(expected), "{message}");
+        assert_contains(&message, expected);
     }
 
     /// Checks that every stored path is sound, that none is named `absent`, and that nothing temporary is left.
@@ -200,8 +200,7 @@ fn the_variable_overrides_the_file() {
     assert_eq!(overridden(Source::Upstream, "").unwrap(), Source::Upstream);
     let build = overridden(Source::Upstream, " Build\r").unwrap();
     assert_eq!(build, Source::Build);
-    let error = overridden(Source::Auto, "source").unwrap_err().to_string();
-    assert!(error.contains("REGENT_SOURCE"), "{error}");
+    assert_fails(overridden(Source::Auto, "source"), "REGENT_SOURCE");
 }
 
 #[test]
@@ -235,7 +234,7 @@ fn upstream_s_files_and_images_are_pinned_and_stored_unchanged() {
         assert!(stored.windows(blob.len()).any(|bytes| bytes == blob));
     }
     let text = fs::read_to_string(project.lock_file()).unwrap();
-    assert!(!text.contains("127.0.0.1"), "{text}");
+    assert_lacks(&text, "127.0.0.1");
 
     // The second run needs no network, and neither does a project that shares the store.
     for why in ["regent.lock pins it", "the store has it"] {
@@ -305,7 +304,7 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
         let project = Project::new();
         let error = project.request(Source::Auto, mirror.base()).resolve();
         let message = chain(&error.unwrap_err());
-        assert!(message.contains(cause), "{message}");
+        assert_contains(&message, cause);
         assert!(!project.lock_file().exists());
     }
 }
@@ -437,7 +436,7 @@ fn a_file_that_differs_from_its_pin_is_an_error_even_with_new_checksums() {
     let resolved = project.request(Source::Auto, changed.base()).resolve();
     let message = chain(&project.download(&resolved.unwrap()).unwrap_err());
     assert!(message.starts_with("http://127.0.0.1:"), "{message}");
-    assert!(message.contains("but the lock file expects"), "{message}");
+    assert_contains(&message, "but the lock file expects");
     project.assert_intact("kubelet-");
 }
 
@@ -457,7 +456,7 @@ fn a_bad_archive_is_refused() {
         let project = Project::new();
         let resolved = project.request(Source::Upstream, mirror.base()).resolve();
         let message = chain(&project.download(&resolved.unwrap()).unwrap_err());
-        assert!(message.contains(cause), "{message}");
+        assert_contains(&message, cause);
         project.assert_intact("unpacked-crictl");
         assert!(!project.store().root().join("crictl").exists());
     }

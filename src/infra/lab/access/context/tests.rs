@@ -3,7 +3,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::sync::{Arc, Mutex};
 
 use regent_testing::authority::Authority;
-use regent_testing::{TempDir, skipped};
+use regent_testing::{TempDir, assert_contains, skipped};
 
 use super::*;
 use crate::lab::fixture::scratch;
@@ -180,7 +180,7 @@ fn read_only_malformed_and_locked_files_stay_as_they_are() {
             chain(&checked.unwrap_err()),
             chain(&bench.add(file).unwrap_err()),
         ] {
-            assert!(error.contains(message), "{error}");
+            assert_contains(&error, message);
         }
         assert_eq!(text(file), before);
     }
@@ -208,7 +208,7 @@ fn root_writes_only_where_the_user_could() {
     fs::set_permissions(&roots.path, Permissions::from_mode(0o644)).unwrap();
     symlink(&roots.path, &link.path).unwrap();
     let error = chain(&bench.add(&link).unwrap_err());
-    assert!(error.contains("Permission denied"), "{error}");
+    assert_contains(&error, "Permission denied");
     assert_eq!(text(&roots), WORK);
     // `down` runs as plain root here.
     bench.down();

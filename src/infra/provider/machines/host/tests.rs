@@ -2,7 +2,7 @@ use std::fs;
 use std::process::{Command, Output};
 
 use regent_model::fixture::planned;
-use regent_testing::{TempDir, skipped};
+use regent_testing::{TempDir, assert_contains, skipped};
 
 use super::installation::variables;
 use super::*;
@@ -195,7 +195,7 @@ fn a_mounted_volume_keeps_its_data() {
         &format!("{mounts}; timeout() {{ false; }}; revert_files"),
     );
     let stderr = String::from_utf8(stuck.stderr).unwrap();
-    assert!(stderr.contains("cannot unmount"), "{stderr}");
+    assert_contains(&stderr, "cannot unmount");
     let reverted = server.output(&PRIVATE, &format!("{mounts}; revert_files"));
     assert!(reverted.status.success(), "{reverted:?}");
     assert_eq!(server.run("cat data/file; test ! -e root"), "kept\n");
@@ -253,7 +253,7 @@ fn a_server_of_another_cluster_is_not_claimed() {
     let server = Server::new();
     let joined = "rm -r node; mkdir kubernetes; : >kubernetes/kubelet.conf; begin lab/a";
     let stderr = server.fail(joined);
-    assert!(stderr.contains("a Kubernetes node already"), "{stderr}");
+    assert_contains(&stderr, "a Kubernetes node already");
     assert!(!server.path().join("node").exists());
 }
 

@@ -10,6 +10,7 @@ use camino::Utf8PathBuf;
 use regent_model::config::Destination;
 use regent_model::event::chain;
 use regent_model::program;
+use regent_testing::{assert_contains, assert_lacks};
 
 use super::*;
 use crate::lab::test_server::TestServer;
@@ -356,10 +357,8 @@ async fn a_failed_login_reports_its_cause_and_no_noise() {
         format!("cannot log in to server by SSH: {cause}")
     );
     let command = chain(&setup.node().script("true").run().await.unwrap_err());
-    assert!(
-        command.contains(cause) && !command.contains("newline"),
-        "{command}"
-    );
+    assert_contains(&command, cause);
+    assert_lacks(&command, "newline");
     assert_eq!(setup.interactive("sh", "true").status.code(), Some(255));
 
     setup

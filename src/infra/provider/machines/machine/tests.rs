@@ -4,7 +4,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, Stdio};
 
 use regent_store as store;
-use regent_testing::{TempDir, skipped, write_file};
+use regent_testing::{TempDir, assert_contains, skipped, write_file};
 
 use super::*;
 use crate::node::NodeFile;
@@ -200,7 +200,7 @@ fn an_unkillable_node_times_out() {
         .unwrap();
     let stderr = String::from_utf8(ended.stderr).unwrap();
     assert_eq!(ended.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("does not end"), "{stderr}");
+    assert_contains(&stderr, "does not end");
 }
 
 /// The `br_netfilter` that a node loaded must not keep sending the server's VM traffic through its firewall.

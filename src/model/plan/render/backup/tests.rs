@@ -2,7 +2,7 @@ use std::fs;
 use std::process::{Command, Output};
 
 use camino::Utf8Path;
-use regent_testing::{TempDir, write_file};
+use regent_testing::{TempDir, assert_contains, write_file};
 
 use super::*;
 
@@ -210,7 +210,7 @@ fn a_backup_can_be_read_and_stays() {
     // Filling the disk would stop etcd.
     let refused = run(root, "1024");
     let stderr = String::from_utf8_lossy(&refused.stderr);
-    assert!(stderr.contains("no room"), "{stderr}");
+    assert_contains(&stderr, "no room");
     assert!(!kept().iter().any(|path| is_new(path)));
 
     let made = run(root, "1048576");

@@ -172,6 +172,8 @@ pub fn encryption_keys(text: &str) -> Result<Vec<SecretsKey>, yaml::Error> {
 
 #[cfg(test)]
 mod tests {
+    use regent_testing::{assert_contains, assert_lacks};
+
     use super::*;
 
     #[test]
@@ -184,10 +186,8 @@ mod tests {
         assert_eq!(encryption_keys(&text).unwrap(), keys);
         let plain = [SecretsKey::plain(), draw(1)];
         let text = encryption(SecretsCipher::Secretbox, &plain).unwrap();
-        assert!(
-            text.contains("- identity: {}\n") && text.contains("- secretbox:\n"),
-            "{text}"
-        );
+        assert_contains(&text, "- identity: {}\n");
+        assert_contains(&text, "- secretbox:\n");
         assert_eq!(encryption_keys(&text).unwrap(), plain);
         assert_eq!(
             (keys[0].number(), format!("{:?}", keys[0])),
@@ -213,9 +213,7 @@ mod tests {
         assert!(anew("'*.*'")[0].starts_with(&both));
         let [_, alone] = anew("secrets, configmaps");
         let rest = alone.strip_prefix(&own).unwrap();
-        assert!(
-            rest.contains("c2VjcmV0") && !rest.contains(SECRETS),
-            "{rest}"
-        );
+        assert_contains(rest, "c2VjcmV0");
+        assert_lacks(rest, SECRETS);
     }
 }
