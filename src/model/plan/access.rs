@@ -1,11 +1,7 @@
 //! The ways from the host into a lab.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
-use super::difference::{KUBECONFIG, PORTS};
-use super::{Change, Reach};
 use crate::config::{ClusterSpec, KubeconfigSpec, PortMapping};
 
 /// The kubeconfig context and the host ports of a lab.
@@ -33,37 +29,6 @@ impl AccessPlan {
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Returns the changes from this plan to `wanted`. The order of the ports does not matter.
-    pub(crate) fn changes(&self, wanted: &Self) -> Vec<Change> {
-        let mut changes = Vec::new();
-        let mut compare = |key: String, value: &dyn Fn(&Self) -> Option<String>| {
-            let [now, wanted] = [self, wanted].map(|it| value(it).unwrap_or("none".to_owned()));
-            if now != wanted {
-                let reach = Reach::Up;
-                changes.push(Change {
-                    key,
-                    now,
-                    wanted,
-                    reach,
-                });
-            }
-        };
-        compare(format!("{KUBECONFIG}.context"), &|it| {
-            Some(it.kubeconfig.context.to_string())
-        });
-        compare(format!("{KUBECONFIG}.port"), &|it| {
-            Some(it.kubeconfig.port?.to_string())
-        });
-        let all = self.ports.iter().chain(&wanted.ports);
-        for listen in all.map(PortMapping::listen).collect::<BTreeSet<_>>() {
-            compare(format!("{PORTS}, {listen}"), &|it| {
-                let mapping = it.ports.iter().find(|port| port.listen() == listen)?;
-                Some(mapping.target.to_string())
-            });
-        }
-        changes
     }
 }
 

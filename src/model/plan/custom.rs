@@ -6,7 +6,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Change, NodePlan, NodeRole, PlannedFile, Reach};
+use super::{NodePlan, NodeRole, PlannedFile};
 use crate::config::{HostPathType, KubeProxyMode, KubeadmSpec, NodeGroup, VolumeSpec};
 use crate::sha256::Sha256;
 
@@ -132,35 +132,6 @@ impl CustomSettings {
             !volumes.is_empty()
         });
         self.kube_proxy = None;
-    }
-
-    /// Returns the changes from these settings to `wanted`.
-    pub(super) fn changes(&self, wanted: &Self) -> Vec<Change> {
-        let mut changes = Vec::new();
-        let mut add = |key: &str, now: &str, wanted: &str, reach| {
-            let [key, now, wanted] = [key, now, wanted].map(str::to_owned);
-            changes.push(Change {
-                key,
-                now,
-                wanted,
-                reach,
-            });
-        };
-        if self.files != wanted.files {
-            add("kubeadm.files", "as applied", "changed", Reach::Up);
-        } else if self.volumes != wanted.volumes {
-            add("kubeadm.extraVolumes", "as applied", "changed", Reach::Up);
-        }
-        let [now, wanted] = [self, wanted].map(|it| it.kube_proxy.unwrap_or_default());
-        if now != wanted {
-            add(
-                "kubeadm.kubeProxy",
-                &now.to_string(),
-                &wanted.to_string(),
-                Reach::Never,
-            );
-        }
-        changes
     }
 }
 

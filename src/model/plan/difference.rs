@@ -1,6 +1,7 @@
 //! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
 
 mod addons;
+mod host_services;
 mod kind;
 mod mounts;
 mod nodes;
@@ -10,7 +11,7 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 pub use self::kind::ChangeKind;
-use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
+use super::{BackupPlan, CustomSettings, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
 use crate::config::{
     BalancerNodes, Budgets, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG,
@@ -32,10 +33,10 @@ const TUNING: &str = "loadBalancer.tuning";
 const POD_FAILOVER: &str = "podFailover";
 
 // The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
-pub(super) const IMAGE_CACHE: &str = "imageCache";
-pub(super) const IMAGE_PINS: &str = "regent.lock";
-pub(super) const KUBECONFIG: &str = "kubeconfig";
-pub(super) const PORTS: &str = "ports";
+const IMAGE_CACHE: &str = "imageCache";
+const IMAGE_PINS: &str = "regent.lock";
+const KUBECONFIG: &str = "kubeconfig";
+const PORTS: &str = "ports";
 const EGRESS: &str = "network.egress";
 const MOUNTS: &str = "mounts";
 
@@ -158,11 +159,8 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         *connect == Connect::Machines,
         now.external_balancer(),
     );
-    let sans = (
-        or_none(extra_sans.clone()),
-        or_none(wanted.extra_sans.clone()),
-    );
-    found.compare("network.extraSans", &sans.0, &sans.1, Reach::Up);
+    let [old, new] = [extra_sans, &wanted.extra_sans].map(|names| or_none(names.clone()));
+    found.compare("network.extraSans", &old, &new, Reach::Up);
     found.compare("hypervisor.driver", driver, &wanted.driver, never);
     found.compare("hypervisor.slowdown", slowdown, &wanted.slowdown, never);
     found.compare("hypervisor.connect", connect, &wanted.connect, never);
@@ -193,9 +191,8 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     let there = reach_of_flags(extra_args, &wanted.extra_args);
     found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
     found.patches(patches, &wanted.patches);
-    found.0.extend(custom.changes(&wanted.custom));
-    let cache = super::image_cache::changes(image_cache.as_ref(), wanted.image_cache.as_ref());
-    found.0.extend(cache);
+    found.custom(custom, &wanted.custom);
+    found.image_cache(image_cache.as_ref(), wanted.image_cache.as_ref());
     // Other node fields follow from the keys above, unless another regent version made the plan.
     if found.0.is_empty() {
         found.identities(nodes, &wanted.nodes);
@@ -207,7 +204,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.addons(addons, &wanted.addons);
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
-    found.0.extend(access.changes(&wanted.access));
+    found.access(access, &wanted.access);
     found.budgets(budgets, &wanted.budgets);
     found.0
 }
@@ -326,6 +323,16 @@ impl Changes {
             };
             self.add(key, &words.0, &words.1, reach);
         }
+    }
+
+    fn custom(&mut self, now: &CustomSettings, wanted: &CustomSettings) {
+        if now.files != wanted.files {
+            self.add("kubeadm.files", &"as applied", &"changed", Reach::Up);
+        } else if now.volumes != wanted.volumes {
+            self.add("kubeadm.extraVolumes", &"as applied", &"changed", Reach::Up);
+        }
+        let [old, new] = [now, wanted].map(|it| it.kube_proxy.unwrap_or_default());
+        self.compare("kubeadm.kubeProxy", &old, &new, Reach::Never);
     }
 
     fn images(&mut self, now: &[ImageArchive], wanted: &[ImageArchive]) {

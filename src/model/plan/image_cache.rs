@@ -1,12 +1,11 @@
 //! The plan of a lab's pull-through image cache, and the file that points containerd at it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 
 use serde::{Deserialize, Serialize};
 
-use super::difference::{IMAGE_CACHE, IMAGE_PINS};
-use super::{Change, Plan, Reach};
+use super::Plan;
 use crate::config::{ClusterSpec, Connect, ImageCacheMode};
 
 /// containerd's settings for every registry that has none of its own. containerd reads the file at each pull.
@@ -53,41 +52,12 @@ pub(super) fn hosts_file(plan: &Plan) -> String {
     format!("{HOSTS_MARK}\n[host.\"http://{address}\"]\ncapabilities = [\"pull\", \"resolve\"]\n")
 }
 
-/// The changes to the cache and to its pins.
-pub(super) fn changes(
-    now: Option<&ImageCachePlan>,
-    wanted: Option<&ImageCachePlan>,
-) -> Vec<Change> {
-    let state = |cache: Option<&ImageCachePlan>| match cache {
-        None => "off",
-        Some(ImageCachePlan { sealed: true, .. }) => "sealed",
-        Some(_) => "pull-through",
-    };
-    let change = |key: String, now: &str, wanted: &str| {
-        (now != wanted).then(|| Change {
-            key,
-            now: now.to_owned(),
-            wanted: wanted.to_owned(),
-            reach: Reach::Up,
-        })
-    };
-    let mut changes = Vec::from_iter(change(IMAGE_CACHE.to_owned(), state(now), state(wanted)));
-    if let (Some(now), Some(wanted)) = (now, wanted) {
-        let images: BTreeSet<_> = now.pins.keys().chain(wanted.pins.keys()).collect();
-        for image in images {
-            let [now, wanted] = [now, wanted].map(|it| it.pins.get(image).map_or("none", |it| it));
-            changes.extend(change(format!("{IMAGE_PINS}, {image}"), now, wanted));
-        }
-    }
-    changes
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Driver;
     use crate::plan::derive::{self, ReferencedFiles};
-    use crate::plan::difference;
+    use crate::plan::{Change, Reach, difference};
     use crate::testing::{assert_refused, spec};
 
     const EGRESS: &str = "network: {egress: true}\n";
