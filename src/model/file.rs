@@ -3,9 +3,9 @@
 pub mod format;
 pub mod text;
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Serialize;
@@ -164,6 +164,11 @@ pub fn directory(path: &Utf8Path) -> &Utf8Path {
     parent.unwrap_or(Utf8Path::new("."))
 }
 
+/// Creates a directory and its missing parents with mode 0700.
+pub fn create_private_directory(path: &Utf8Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
 /// Removes a directory atomically, so that a kill never leaves half of it. A missing directory is fine. If the path is
 /// a symlink, its target is removed too. If it is a mount point, it is only emptied.
 pub fn remove_directory(path: &Utf8Path) -> io::Result<()> {
@@ -192,9 +197,14 @@ pub fn remove_directory(path: &Utf8Path) -> io::Result<()> {
 
 /// Removes the leftovers of an interrupted removal of this directory.
 pub fn remove_remains(path: &Utf8Path) -> io::Result<()> {
-    match fs::remove_dir_all(remains(path)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+    ignore_missing(fs::remove_dir_all(remains(path)))
+}
+
+/// Lets a removal succeed if the path is already gone.
+pub fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::sha256::{Sha256, hex};
+use crate::sha256::{Sha256, from_hex, hex};
 
 /// The error for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -234,8 +234,7 @@ impl LabId {
 impl TryFrom<String> for LabId {
     type Error = NameError;
     fn try_from(text: String) -> Result<Self, NameError> {
-        let digits = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        match text.len() == Self::DIGITS && digits(&text) {
+        match from_hex::<{ Self::DIGITS / 2 }>(&text).is_some() {
             true => Ok(Self(text)),
             false => Err(NameError::Identifier(text)),
         }

@@ -1,4 +1,4 @@
-//! Makes text from a cluster or a command safe to print.
+//! Makes text from a cluster or a command fit to print, and stores values as text.
 
 /// Returns `text` as one line of at most `max_chars` characters that a terminal only displays. Line breaks and tabs
 /// become spaces. Other control characters, bidirectional controls and invisible characters become escapes such as
@@ -37,6 +37,33 @@ fn is_hidden(character: char) -> bool {
                 | '\u{e0000}'..='\u{e007f}'
         )
 }
+
+/// The last 20 lines of a program's output: enough to hold its complaint, and short enough to read.
+pub fn last_lines(output: &[u8]) -> String {
+    const LINES: usize = 20;
+    let text = String::from_utf8_lossy(output);
+    let lines: Vec<&str> = text.trim_end().lines().collect();
+    lines[lines.len().saturating_sub(LINES)..].join("\n")
+}
+
+/// Implements serde's traits for a type that is written with `Display`, and read with `$parse`.
+macro_rules! serde_with_parser {
+    ($type:ident, $parse:expr) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let parse: fn(&str) -> Result<Self, String> = $parse;
+                parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+pub(crate) use serde_with_parser;
 
 #[cfg(test)]
 mod tests {

@@ -255,10 +255,5 @@ pub enum FetchError {
 
 /// The last lines of a log, for an error.
 pub(super) fn tail(log: &Utf8Path) -> String {
-    // Enough to hold a compiler's or dpkg's complaint, and short enough to read.
-    const LINES: usize = 20;
-    let bytes = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let lines: Vec<&str> = text.trim_end().lines().collect();
-    lines[lines.len().saturating_sub(LINES)..].join("\n")
+    regent_model::text::last_lines(&std::fs::read(log).unwrap_or_default())
 }

@@ -15,13 +15,12 @@ mod maintenance;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::event::Events;
-use regent_model::file::{Locked, PARTIAL, read_json};
+use regent_model::file::{Locked, PARTIAL, create_private_directory, read_json};
 use regent_model::sha256::Sha256Writer;
 use serde::Serialize;
 
@@ -201,8 +200,7 @@ impl ImageCache {
     /// Creates the cache if necessary, and locks it.
     fn lock(&self, exclusive: bool, events: &Events) -> Result<Locked, StoreError> {
         let directory = &self.directory;
-        let mut builder = DirBuilder::new();
-        let created = builder.recursive(true).mode(0o700).create(directory);
+        let created = create_private_directory(directory);
         let handle = created.and_then(|()| File::open(directory));
         let waiting = || events.note("the image cache is in use; waiting for it");
         hold(

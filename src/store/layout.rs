@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::event::Events;
-use regent_model::file::Locked;
+use regent_model::file::{Locked, ignore_missing};
 use regent_model::wait::Wait;
 
 use super::collect::mounted;
@@ -265,10 +265,7 @@ pub fn remove(path: &Utf8Path) -> Result<(), FileError> {
     } else {
         fs::remove_file(path)
     };
-    match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(at(path)(error)),
-        _ => Ok(()),
-    }
+    ignore_missing(removed).map_err(at(path))
 }
 
 pub(super) fn set_mode(path: &Utf8Path, mode: u32) -> Result<(), FileError> {

@@ -1,6 +1,7 @@
 //! The names of store paths.
 
 use regent_model::name::as_text;
+use regent_model::sha256::from_hex;
 use serde::{Deserialize, Serialize};
 
 use super::Sha256;
@@ -52,12 +53,7 @@ impl TryFrom<String> for StorePath {
                 && !name.starts_with('.')
                 && name.bytes().all(inner)
         };
-        let good_digits = |digits: &str| {
-            digits.len() == DIGITS
-                && digits
-                    .bytes()
-                    .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
-        };
+        let good_digits = |digits| from_hex::<{ DIGITS / 2 }>(digits).is_some();
         match text.split_once('-') {
             Some((digits, name)) if good_digits(digits) && good_name(name) => Ok(Self(text)),
             _ => Err(StorePathError(text)),

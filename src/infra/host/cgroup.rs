@@ -7,11 +7,11 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::ignore_missing;
 use regent_model::name::{ClusterName, NodeName};
 use regent_model::wait::Wait;
 use rustix::io::Errno;
 
-use super::files::ignore_missing;
 use super::mounts;
 use super::process::ProcessId;
 

@@ -4,7 +4,6 @@ pub(crate) mod bridge_filter;
 pub(crate) mod cgroup;
 pub(crate) mod cpu_weight;
 pub mod directories;
-pub(crate) mod files;
 pub(crate) mod links;
 pub(crate) mod mounts;
 pub mod network;

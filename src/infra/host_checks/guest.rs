@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::{Driver, DriverDecision};
-use regent_model::file::{self, ReadError};
+use regent_model::file::{self, ReadError, create_private_directory};
 use regent_model::plan::render::libvirt::Accelerator;
 use regent_model::program;
 use serde::{Deserialize, Serialize};
@@ -210,8 +209,7 @@ impl Trial {
 
     fn remember(&self, state: &Utf8Path) -> io::Result<()> {
         // Only root may enter it, as with the labs in it.
-        let mut directory = fs::DirBuilder::new();
-        directory.recursive(true).mode(0o700).create(state)?;
+        create_private_directory(state)?;
         file::write_json(&state.join(TRIAL), self)
     }
 }

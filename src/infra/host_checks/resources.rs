@@ -4,7 +4,7 @@ use std::process::Command;
 use std::{fs, io};
 
 use camino::Utf8Path;
-use regent_model::config::Machine;
+use regent_model::config::{Machine, Memory};
 
 use super::{Finding, doubtful, finding, fine, missing};
 
@@ -100,7 +100,7 @@ pub(super) fn disk(subject: &str, dir: &Utf8Path, (needed, purpose): (u64, &str)
 }
 
 fn gib(bytes: u64) -> String {
-    format!("{:.1} GiB", bytes as f64 / f64::from(1u32 << 30))
+    Memory(bytes).rounded()
 }
 
 #[cfg(test)]

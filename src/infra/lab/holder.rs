@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::file::ignore_missing;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
@@ -21,7 +22,6 @@ use regent_model::wait::Wait;
 
 use super::{LabError, LabPaths};
 use crate::host::cgroup;
-use crate::host::files::ignore_missing;
 use crate::host::process::{self, ProcessId};
 
 /// The lab's directory, as libvirt and everything else in the lab's mount namespace sees it.

@@ -8,7 +8,6 @@ mod ways;
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use camino::Utf8PathBuf;
 use regent_clients::kubernetes::forwarded_kubeconfig;
 use regent_model::config::Driver;
 use regent_model::event::Events;
-use regent_model::file::write_whole;
+use regent_model::file::{create_private_directory, write_whole};
 use regent_model::name::{LabId, NodeName};
 use regent_model::node_time;
 
@@ -342,11 +341,7 @@ fn lock_at(path: Utf8PathBuf) -> Result<Lock, LabError> {
 
 /// Creates a directory and its parents with mode 0700.
 pub(super) fn private_directory(path: &camino::Utf8Path) -> Result<(), LabError> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(LabError::io("creating", path))
+    create_private_directory(path).map_err(LabError::io("creating", path))
 }
 
 #[cfg(test)]

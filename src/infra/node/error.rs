@@ -171,10 +171,6 @@ impl NodeError {
 
 /// Returns the last lines of a stream, for a message: at most 20 lines and 4000 bytes, which fill a screen.
 pub(super) fn tail(stream: &[u8]) -> String {
-    const LINES: usize = 20;
     const BYTES: usize = 4000;
-    let last = &stream[stream.len().saturating_sub(BYTES)..];
-    let text = String::from_utf8_lossy(last);
-    let lines: Vec<&str> = text.trim_end().lines().collect();
-    lines[lines.len().saturating_sub(LINES)..].join("\n")
+    regent_model::text::last_lines(&stream[stream.len().saturating_sub(BYTES)..])
 }

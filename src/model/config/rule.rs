@@ -160,25 +160,10 @@ pub(super) trait Spelling: FromStr<Err = ValueError> {
 /// Implements serde's traits with the spelling that `cluster.yaml` uses.
 macro_rules! serde_as_text {
     ($type:ident, $what:literal) => {
-        impl serde::Serialize for $type {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $type {
-            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let text = String::deserialize(deserializer)?;
-                let wrong = |error: $crate::config::ValueError| {
-                    serde::de::Error::custom(format_args!(
-                        "expected {}: {}",
-                        $what,
-                        error.in_full()
-                    ))
-                };
-                text.parse().map_err(wrong)
-            }
-        }
+        $crate::text::serde_with_parser!($type, |text: &str| {
+            let parsed = text.parse::<$type>();
+            parsed.map_err(|error| format!("expected {}: {}", $what, error.in_full()))
+        });
     };
 }
 pub(super) use serde_as_text;

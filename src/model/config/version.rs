@@ -5,14 +5,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ClusterSpec;
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
 use super::rule::{Rule, Spelling};
+use crate::text::serde_with_parser;
 
 /// The oldest minor version whose kubeadm reads regent's configuration, `kubeadm.k8s.io/v1beta4`.
 const OLDEST_MINOR: u16 = 31;
@@ -262,19 +262,10 @@ impl KubernetesVersion {
     }
 }
 
-impl Serialize for KubernetesVersion {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for KubernetesVersion {
-    /// Accepts any version: a cluster may run one that a later regent no longer supports.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        Self::any(&text).ok_or_else(|| D::Error::custom(format_args!("`{text}` is not a version")))
-    }
-}
+// Accepts any version: a cluster may run one that a later regent no longer supports.
+serde_with_parser!(KubernetesVersion, |text| {
+    KubernetesVersion::any(text).ok_or_else(|| format!("`{text}` is not a version"))
+});
 
 impl Spelling for KubernetesVersion {
     fn schema() -> Value {

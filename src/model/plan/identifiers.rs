@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
 use crate::sha256::from_hex;
+use crate::text::serde_with_parser;
 
 /// A MAC address; displays as `52:54:00:12:34:56`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,30 +37,12 @@ fn bytes<const N: usize>(text: &str, separator: char) -> Option<[u8; N]> {
     from_hex(&text.replace(separator, "").to_ascii_lowercase())
 }
 
-impl Serialize for MacAddress {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
+serde_with_parser!(MacAddress, |text| {
+    let address = bytes(text, ':').map(MacAddress);
+    address.ok_or_else(|| format!("`{text}` is not a MAC address"))
+});
 
-impl<'de> Deserialize<'de> for MacAddress {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let read = bytes(&text, ':').map(Self);
-        read.ok_or_else(|| D::Error::custom(format_args!("`{text}` is not a MAC address")))
-    }
-}
-
-impl Serialize for Uuid {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Uuid {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let read = bytes(&text, '-').map(Self);
-        read.ok_or_else(|| D::Error::custom(format_args!("`{text}` is not a UUID")))
-    }
-}
+serde_with_parser!(Uuid, |text| {
+    let uuid = bytes(text, '-').map(Uuid);
+    uuid.ok_or_else(|| format!("`{text}` is not a UUID"))
+});

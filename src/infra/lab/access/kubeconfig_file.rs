@@ -2,11 +2,11 @@
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent_model::file;
+use regent_model::file::{self, create_private_directory};
 use regent_model::wait::Wait;
 use serde::{Deserialize, Serialize};
 
@@ -110,11 +110,7 @@ impl KubeconfigFile {
     }
 
     fn lock(&self) -> Result<Lock, AccessError> {
-        let mut directories = fs::DirBuilder::new();
-        let directories = directories.recursive(true).mode(0o700);
-        directories
-            .create(parent(&self.path))
-            .map_err(self.failed())?;
+        create_private_directory(parent(&self.path)).map_err(self.failed())?;
         let path = self.lock_path();
         self.wait_for_lock(|| File::create_new(&path).map(drop))?;
         Ok(Lock(path))

@@ -6,11 +6,10 @@ use camino::Utf8PathBuf;
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use regent_model::event::Events;
-use regent_model::file;
+use regent_model::file::{self, ignore_missing};
 use regent_model::plan::Plan;
 use serde::{Deserialize, Serialize};
 
-use crate::host::files::ignore_missing;
 use crate::lab::instance::private_directory;
 use crate::lab::{LabError, LabPaths};
 

@@ -8,11 +8,10 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use regent_model::event::Events;
-use regent_model::file::write_whole;
+use regent_model::file::{ignore_missing, write_whole};
 use regent_model::plan::Plan;
 
 use super::{Lab, lock_or_borrow};
-use crate::host::files::ignore_missing;
 use crate::lab::host::Host;
 use crate::lab::{LabError, LabPaths, Record, down, holder, snapshot};
 

@@ -6,11 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent_model::file::{self, ReadError};
+use regent_model::file::{self, ReadError, ignore_missing};
 use regent_model::name::NodeName;
 
 use super::{Boot, NodeMedia, ProviderError, Result};
-use crate::host::files::ignore_missing;
 
 /// Creates a path atomically, unless it exists: `make` creates it under a temporary name, which is then renamed.
 pub(super) fn create_once(
