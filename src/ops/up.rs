@@ -26,8 +26,8 @@ use regent_reconcile::{self as reconcile, Preview, ReconcileError, ReconcileProg
 
 use super::limits::{self, Screened};
 use super::{
-    BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
-    ownership, servers,
+    BackupSource, CommandError, LockMode, Naming, OpsError, Session, known_nodes, ownership,
+    servers,
 };
 use crate::ops;
 use crate::ops::cluster_file::ClusterFile;
@@ -341,12 +341,8 @@ fn steps_towards(
     let Up { session, paths, .. } = up;
     match ops::open(paths, LockMode::Look) {
         Ok(opened) => {
-            let (known, parts) = (opened.known(wanted), opened.parts());
-            session.on_lab(opened.lab, known, parts, async |mut site| {
-                site.overrides = up.overrides.clone();
-                let preview = reconcile::preview(&site, wanted, progress);
-                Ok(session.or_interrupt(NOTHING_CHANGED, preview).await??)
-            })
+            let preview = async |site| reconcile::preview(&site, wanted, progress).await;
+            Ok(session.on_known_nodes(opened, wanted, &up.overrides, preview)??)
         }
         Err(OpsError::NotRunning(_) | OpsError::Stopped(_)) => {
             let record = Record::read(paths)?;

@@ -10,9 +10,7 @@ use regent_model::program;
 use regent_reconcile::{self as reconcile, Action, Preview, ReconcileProgress, Refusal};
 
 use super::{current, remember};
-use crate::ops::{
-    self, CommandError, LockMode, NOTHING_CHANGED, Session, on_own_thread, pinned_clients,
-};
+use crate::ops::{self, CommandError, LockMode, Session, on_own_thread, pinned_clients};
 
 /// How `up` continues.
 #[derive(Debug)]
@@ -88,11 +86,7 @@ pub(in crate::ops) fn screen_up(
         let Ok(opened) = ops::open(paths, mode) else {
             return Ok(Screened::Proceed);
         };
-        let (known, parts) = (opened.known(wanted), opened.parts());
-        session.on_lab(opened.lab, known, parts, async |mut site| {
-            site.overrides = overrides.clone();
-            session.or_interrupt(NOTHING_CHANGED, screen(site)).await?
-        })
+        session.on_known_nodes(opened, wanted, overrides, screen)?
     })
 }
 

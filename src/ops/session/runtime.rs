@@ -9,7 +9,7 @@ use std::sync::Arc;
 use camino::Utf8PathBuf;
 use futures::FutureExt as _;
 use regent_infra::lab::Lab;
-use regent_infra::site::Site;
+use regent_infra::site::{Overrides, Site};
 use regent_model::plan::Plan;
 use tokio::runtime::Runtime;
 
@@ -77,6 +77,21 @@ impl Session<'_> {
     ) -> Result<T, E> {
         let parts = opened.parts();
         self.on_lab(opened.lab, opened.plan, parts, work)
+    }
+
+    /// Runs `work` on those nodes of `wanted` that an opened lab knows. An interrupt drops `work`, so it must change no node.
+    pub(crate) fn on_known_nodes<T>(
+        &self,
+        opened: Opened,
+        wanted: &Plan,
+        overrides: &Overrides,
+        work: impl AsyncFnOnce(Site) -> T,
+    ) -> Result<T, CommandError> {
+        let (known, parts) = (opened.known(wanted), opened.parts());
+        self.on_lab(opened.lab, known, parts, async |mut site| {
+            site.overrides = overrides.clone();
+            self.or_interrupt(NOTHING_CHANGED, work(site)).await
+        })
     }
 
     /// Runs `work` on the lab's runtime; `work` handles interrupts itself.

@@ -7,7 +7,7 @@ use regent_model::plan::{Plan, difference};
 use regent_reconcile::{self as reconcile, ReconcileError};
 
 use super::{Up, host};
-use crate::ops::{self, CommandError, LockMode, NOTHING_CHANGED, on_own_thread, servers};
+use crate::ops::{self, CommandError, LockMode, on_own_thread, servers};
 
 type Check = fn(&Up) -> Result<(), CommandError>;
 
@@ -81,13 +81,8 @@ pub(super) fn preflight_before_build(up: &Up, wanted: &Plan) -> Result<(), Comma
         let Ok(opened) = ops::open(paths, LockMode::Change) else {
             return Ok(());
         };
-        let (known, parts) = (opened.known(wanted), opened.parts());
-        let screened = session.on_lab(opened.lab, known, parts, async |mut site| {
-            site.overrides = up.overrides.clone();
-            let screened = reconcile::screen(&site, wanted, &up.accepted);
-            session.or_interrupt(NOTHING_CHANGED, screened).await
-        });
-        match screened {
+        let screen = async |site| reconcile::screen(&site, wanted, &up.accepted).await;
+        match session.on_known_nodes(opened, wanted, &up.overrides, screen) {
             Ok(Err(error @ (ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)))) => {
                 Err(error.into())
             }
