@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use regent_model::event::chain;
+use regent_testing::authority::acceptor;
 use regent_testing::http::{Reply, Request, Server};
 use regent_testing::{TempDir, assert_contains, assert_fails};
 
@@ -251,14 +252,8 @@ fn a_quick_client_gives_a_silent_server_one_timeout() {
 /// Starts a TLS server that sends `reply` to every client. Returns its URL and its self-signed certificate.
 fn tls_server(reply: &'static str) -> (String, String) {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key);
-    let config = Arc::new(config.unwrap());
+    let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let config = Arc::clone(acceptor(certificate.as_bytes(), key.as_bytes()).config());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -270,7 +265,7 @@ fn tls_server(reply: &'static str) -> (String, String) {
             let _ = request.and_then(|_| stream.write_all(reply.as_bytes()));
         }
     });
-    (url, made.cert.pem())
+    (url, certificate)
 }
 
 #[test]
