@@ -17,6 +17,10 @@ pub struct Window {
 }
 
 impl Window {
+    pub(crate) fn new(from: Moment, to: Moment) -> Self {
+        Self { from, to }
+    }
+
     /// Returns its length.
     pub fn length(self) -> Duration {
         self.to.since(self.from)
@@ -86,16 +90,10 @@ pub(super) fn longest_between(mut ends: Vec<Moment>, window: Window) -> Window {
     let before = ends.iter().rev().find(|end| **end <= window.from);
     let after = ends.iter().find(|end| **end >= window.to);
     let mut last = before.copied().unwrap_or(window.from);
-    let mut longest = Window {
-        from: last,
-        to: last,
-    };
+    let mut longest = Window::new(last, last);
     let inside = ends.iter().filter(|end| window.contains(**end));
     for end in inside.chain([after.unwrap_or(&window.to)]) {
-        let gap = Window {
-            from: last,
-            to: *end,
-        };
+        let gap = Window::new(last, *end);
         if gap.length() > longest.length() {
             longest = gap;
         }

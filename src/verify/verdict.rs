@@ -13,7 +13,7 @@ use super::checks::CheckReport;
 use super::client_go::ClientGoReport;
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
 use super::in_cluster_probes::Dependency;
-use super::judge::ReasonKind;
+use super::judge::{ReasonKind, integrity_violations};
 use super::ledger::{Ledger, WatchReport};
 use super::observation::Observation;
 use super::operation::OperationRecord;
@@ -154,6 +154,17 @@ impl Verdict {
         }
         let report = self.probes.get(&probe)?;
         report.recovered.then_some(report.outage_ms)
+    }
+
+    /// The longest [outage](Self::outage_ms) of the probes that `counts` accepts; None if one did not end.
+    pub(super) fn longest_outage_ms(&self, counts: fn(&Probe) -> bool) -> Option<f64> {
+        let mut probes = self.probes.keys().copied().filter(counts);
+        probes.try_fold(0.0, |ms, probe| Some(f64::max(ms, self.outage_ms(probe)?)))
+    }
+
+    /// Whether the cluster lost data, or returned inconsistent data.
+    pub(super) fn violates_integrity(&self) -> bool {
+        !integrity_violations(&self.ledger, &self.watch.in_place(), &self.registers).is_empty()
     }
 }
 

@@ -125,10 +125,7 @@ impl<'a> Recorded<'a> {
             ready,
             not_ready,
             list,
-            window: Window {
-                from: from.unwrap_or(to),
-                to,
-            },
+            window: Window::new(from.unwrap_or(to), to),
             until,
         }
     }
@@ -165,10 +162,7 @@ impl<'a> Recorded<'a> {
     /// the last attempt, and counts as ended if the check was unobserved from there on.
     fn longest_wait(&self, attempts: &[&Attempt]) -> Option<Wait> {
         let last = attempts.last()?.start;
-        let is_cut_short = self.is_unobserved(Window {
-            from: last,
-            to: self.until,
-        });
+        let is_cut_short = self.is_unobserved(Window::new(last, self.until));
         let (mut success, mut waits) = (None::<Moment>, Vec::new());
         for attempt in attempts.iter().rev() {
             if attempt.is_good() {
@@ -187,12 +181,9 @@ impl<'a> Recorded<'a> {
 
     /// The longest wait that was observed throughout. Time without a node to run the check is never part of it.
     fn outage(&self) -> Option<Wait> {
-        let periods = self.observed.chunk_by(|earlier, later| {
-            !self.is_unobserved(Window {
-                from: earlier.start,
-                to: later.start,
-            })
-        });
+        let is_continuous =
+            |a: &&Attempt, b: &&Attempt| !self.is_unobserved(Window::new(a.start, b.start));
+        let periods = self.observed.chunk_by(is_continuous);
         longest(periods.filter_map(|period| self.longest_wait(period)))
     }
 
@@ -235,9 +226,7 @@ impl<'a> Recorded<'a> {
                 Some(outage) => outage.ended.then(|| millis(outage.window.length())),
                 None => Some(0.0),
             },
-            outage_at_ms: outage.map_or(0.0, |outage| {
-                outage.window.from.millis_from(self.phases.origin())
-            }),
+            outage_at_ms: outage.map_or(0.0, |outage| self.phases.ms(outage.window.from)),
             resolution_ms: millis(resolution),
             budget_ms: definition.budget_ms,
             failed_share: self.failed_share(&counted),
@@ -365,7 +354,7 @@ impl<'a> Recorded<'a> {
         Some(format!(
             " could not run for {} from {:+.1} s, so its outage is unknown: {why}",
             seconds(report.unobserved_ms),
-            gap.from.millis_from(self.phases.origin()) / 1e3,
+            self.phases.ms(gap.from) / 1e3,
         ))
     }
 
@@ -405,7 +394,7 @@ impl<'a> Recorded<'a> {
             false => abridged(&numbers, 3),
         };
         let write = self.attempts.iter().find(|it| it.number == Some(*first));
-        let at = write.map_or(0.0, |write| write.end.millis_from(self.phases.origin()));
+        let at = write.map_or(0.0, |write| self.phases.ms(write.end));
         found.lost.push(format!(
             ": {} of {} acknowledged records lost ({examples}); the first was acknowledged at {:+.1} s",
             ledger.lost,

@@ -114,8 +114,7 @@ pub(crate) fn table(verdict: &Verdict) -> String {
 /// What the table cannot show: partial failures, an outage that the revert ended, unobserved time, and the ledgers.
 pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     let (checks, mut notes) = (measured(verdict), Vec::new());
-    let phases = verdict.phases;
-    let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
+    let healed = verdict.phases.heal_ms();
     for check in checks {
         let name = &check.name;
         if check.outage_ms.is_some_and(|ms| check.degraded_ms > ms) {
@@ -169,7 +168,7 @@ pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
 /// but is no Service's endpoint until then.
 fn ended_elsewhere(verdict: &Verdict, outage: &Range<f64>) -> bool {
     let phases = verdict.phases;
-    let ready = phases.ready.map(|ready| ready.millis_from(phases.origin()));
+    let ready = phases.ready.map(|ready| phases.ms(ready));
     let was_off = ["power-cut", "kill", "stop"].contains(&verdict.fault.kind.as_str());
     let services = verdict.workloads.iter().flat_map(|it| &it.services);
     let mut outages = services.filter(|it| !it.system).flat_map(|it| &it.outages);

@@ -12,6 +12,7 @@ use crate::evidence::Evidence;
 use crate::history::{Fate, Write};
 use crate::outage::Window;
 use crate::sample::{Probe, SLOW};
+use crate::spans::Spans;
 
 /// A leader renews its Lease every 2 s. One that has missed two renewals when the log ends counts as lost.
 const OVERDUE: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ const OVERDUE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub(crate) figure: ClientGoFigure,
-    pub(crate) periods: Vec<Window>,
+    pub(crate) periods: Spans,
 }
 
 /// The measurements of a probe that ran throughout.
@@ -196,10 +197,7 @@ impl<'a> Controller<'a> {
         let renewals: Vec<(Moment, u32)> = renewals.collect();
         let (_, leader) = *renewals.iter().rfind(|(at, _)| *at < self.fault)?;
         let period = |from: Moment, to, replica, ended| Period {
-            window: Window {
-                from: from.max(self.fault),
-                to,
-            },
+            window: Window::new(from.max(self.fault), to),
             ended,
             replica,
             blur: Duration::ZERO,
@@ -222,28 +220,21 @@ impl<'a> Controller<'a> {
         let worst = periods
             .iter()
             .max_by_key(|it| (!it.ended, it.window.length()));
-        let Period {
-            window,
-            ended,
-            replica,
-            blur,
-        } = worst.copied().unwrap_or(Period {
-            window: Window {
-                from: self.fault,
-                to: self.fault,
-            },
+        let worst = worst.copied().unwrap_or(Period {
+            window: Window::new(self.fault, self.fault),
             ended: true,
             replica,
             blur,
         });
+        let Period { window, ended, .. } = worst;
         let spans_heal = self.heal.is_some_and(|heal| window.contains(heal));
-        let afterwards = self.server(replica, window.to).filter(|_| ended);
+        let afterwards = self.server(worst.replica, window.to).filter(|_| ended);
         let figure = ClientGoFigure {
             server: server.clone(),
             hit: self.hit.contains(server),
             length_ms: millis(window.length()),
             at_ms: window.from.millis_from(self.fault),
-            resolution_ms: millis(blur.max(self.clock_error)).ceil(),
+            resolution_ms: millis(worst.blur.max(self.clock_error)).ceil(),
             ended,
             outlasted_fault: spans_heal && window.length() > SLOW,
             moved_to: afterwards.filter(|other| *other != server).cloned(),
@@ -254,18 +245,10 @@ impl<'a> Controller<'a> {
 }
 
 /// Joins the periods of over a second that overlap.
-fn merged(periods: &[Period]) -> Vec<Window> {
+fn merged(periods: &[Period]) -> Spans {
     let long = periods.iter().map(|period| period.window);
-    let mut long: Vec<_> = long.filter(|window| window.length() > SLOW).collect();
-    long.sort_by_key(|window| window.from);
-    long.dedup_by(|next, kept| {
-        let overlaps = next.from <= kept.to;
-        if overlaps {
-            kept.to = kept.to.max(next.to);
-        }
-        overlaps
-    });
-    long
+    let long = long.filter(|window| window.length() > SLOW);
+    long.map(|window| (window.from, window.to)).collect()
 }
 
 #[cfg(test)]

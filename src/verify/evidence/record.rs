@@ -247,6 +247,16 @@ impl Phases {
         self.fault.unwrap_or(self.load)
     }
 
+    /// Returns the milliseconds from the [origin](Self::origin).
+    pub(crate) fn ms(&self, at: Moment) -> f64 {
+        at.millis_from(self.origin())
+    }
+
+    /// Returns when the revert began, in milliseconds from the origin.
+    pub(crate) fn heal_ms(&self) -> Option<f64> {
+        self.heal.map(|heal| self.ms(heal))
+    }
+
     /// Returns when the baseline began.
     pub(crate) fn from(&self) -> Moment {
         self.baseline.unwrap_or(self.load)

@@ -88,13 +88,7 @@ fn report(
         .iter()
         .filter(|request| request.good())
         .map(|request| request.end);
-    let silence = longest_between(
-        answered.clone().collect(),
-        Window {
-            from,
-            to: phases.end,
-        },
-    );
+    let silence = longest_between(answered.clone().collect(), Window::new(from, phases.end));
     // Requests of the last second may still be in flight.
     let last = answered.max().unwrap_or_default();
     InsideReport {

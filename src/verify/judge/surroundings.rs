@@ -27,10 +27,7 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     let stays_off = ENDS_DOMAIN.contains(&run.fault.kind.as_str());
     // A reset node returns by itself, and a node with packet loss is reachable at times.
     let stays_away = stays_off || run.fault.kind == "link-down";
-    let load = Window {
-        from: run.phases.load,
-        to: run.phases.end,
-    };
+    let load = Window::new(run.phases.load, run.phases.end);
     let mut reasons = Vec::new();
     // A running node without its link must not become Ready before the revert.
     let mut lost = BTreeSet::new();

@@ -30,10 +30,7 @@ impl<'a> View<'a> {
         // Without a fault the window is empty.
         let from = phases.fault.unwrap_or(phases.end);
         let to = phases.heal.unwrap_or(phases.end);
-        let healing = phases.heal.map(|from| Window {
-            from,
-            to: phases.end,
-        });
+        let healing = phases.heal.map(|from| Window::new(from, phases.end));
         Self {
             probe,
             samples,

@@ -85,13 +85,7 @@ pub(super) fn stalled(
     phases: Phases,
     fault: Moment,
 ) -> Option<Void> {
-    let pause = longest_pause(
-        samples,
-        Window {
-            from: phases.from(),
-            to: phases.end,
-        },
-    );
+    let pause = longest_pause(samples, Window::new(phases.from(), phases.end));
     (pause.length() > STALLED).then(|| Void::Stalled {
         probe,
         length: pause.length(),

@@ -1,16 +1,13 @@
 //! The user's checks in a matrix: their grade, their figures in each cell, and whether they changed before a resume.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use regent_model::config::Limit;
 use regent_model::text::printable;
 use serde::{Deserialize, Serialize};
 
-use super::grade::REVERT_MARGIN;
+use super::grade::reaches_revert;
 use super::{Cell, Grade, Matrix, Seen};
 use crate::checks::{CheckReport, text};
-use crate::clock::millis;
 use crate::verdict::{Ruling, Verdict};
 
 /// The most characters of one check's name and result.
@@ -97,23 +94,21 @@ pub(super) fn exceeded_limits(verdict: &Verdict) -> usize {
 
 /// The worst grade that the checks' outages amount to.
 pub(super) fn grade(verdict: &Verdict) -> Grade {
-    let phases = verdict.phases;
-    let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
-    let lasting = |ms: f64| Grade::Outage(Limit(Duration::from_millis(ms as u64)));
+    let healed = verdict.phases.heal_ms();
     let of_outage = |check: &CheckReport| {
         let Some(ms) = check.outage_ms else {
             return Grade::NeedsHelp;
         };
         let (from, to) = (check.outage_at_ms, check.outage_at_ms + ms);
-        match healed.is_some_and(|at| from < at && to + millis(REVERT_MARGIN) >= at) {
+        match healed.is_some_and(|at| from < at) && reaches_revert(to, healed) {
             true => Grade::Returns,
-            false => lasting(ms),
+            false => Grade::lasting(ms),
         }
     };
     let checks = || verdict.checks.iter();
     let outages = checks().filter(|it| it.is_over_budget()).map(of_outage);
     // As for the probe pods, a share of 30 s counts as an outage of that length.
     let shares = checks().filter(|check| check.fails_too_often());
-    let shares = shares.map(|check| lasting(check.failed_share * 30_000.0));
+    let shares = shares.map(|check| Grade::lasting(check.failed_share * 30_000.0));
     outages.chain(shares).max().unwrap_or(Grade::Survives)
 }

@@ -27,12 +27,8 @@ impl Figures {
     /// The figures of a run that `took` so long. `None` for a void run.
     pub(super) fn of(verdict: &Verdict, took: Duration) -> Option<Self> {
         let answers = verdict.answers?;
-        let requests = verdict.probes.keys().copied();
-        let requests = requests.filter(|probe| *probe != Probe::Watch);
-        let outages = requests.map(|probe| verdict.outage_ms(probe));
-        let outages: Option<Vec<f64>> = outages.collect();
         (verdict.verdict != Ruling::Void).then(|| Self {
-            outage_ms: outages.map(|all| all.into_iter().fold(0.0, f64::max)),
+            outage_ms: verdict.longest_outage_ms(|probe| *probe != Probe::Watch),
             p50_ms: answers.p50_ms,
             p95_ms: answers.p95_ms,
             took_s: took.as_secs_f64().round(),

@@ -10,11 +10,16 @@ use serde::{Deserialize, Serialize};
 use super::checks;
 use crate::budget::Budget;
 use crate::clock::millis;
-use crate::judge::{integrity_violations, over, without};
+use crate::judge::{over, without};
 use crate::verdict::{Ruling, Verdict};
 
 /// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
-pub(super) const REVERT_MARGIN: Duration = Duration::from_secs(1);
+const REVERT_MARGIN: Duration = Duration::from_secs(1);
+
+/// Whether an outage that ended at `to_ms` lasted until the revert, if there was one.
+pub(super) fn reaches_revert(to_ms: f64, heal_ms: Option<f64>) -> bool {
+    heal_ms.is_some_and(|heal_ms| to_ms + millis(REVERT_MARGIN) >= heal_ms)
+}
 
 /// How well a cluster recovers from a fault. Smaller is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -33,6 +38,10 @@ pub enum Grade {
 }
 
 impl Grade {
+    pub(super) fn lasting(ms: f64) -> Self {
+        Self::Outage(Limit(Duration::from_millis(ms as u64)))
+    }
+
     /// For an [`Outage`](Self::Outage), the hold that is needed to tell it from [`Self::Returns`].
     pub(super) fn shown_after(self) -> Option<Duration> {
         match self {
@@ -51,16 +60,8 @@ impl Grade {
 
     /// The grade without the outages of the user's checks.
     fn of_cluster(verdict: &Verdict) -> Option<Self> {
-        let Verdict {
-            ledger,
-            watch,
-            registers,
-            probes,
-            inside,
-            phases,
-            ..
-        } = verdict;
-        if !integrity_violations(ledger, &watch.in_place(), registers).is_empty() {
+        let Verdict { probes, inside, .. } = verdict;
+        if verdict.violates_integrity() {
             return Some(Self::Breaks);
         }
         match verdict.verdict {
@@ -70,7 +71,7 @@ impl Grade {
         }
         let missed: Vec<_> = verdict.budgets.iter().filter(|one| !one.held).collect();
         let suffered = verdict.bystanders_not_ready();
-        let relisted = usize::from(watch.relisted > 0);
+        let relisted = usize::from(verdict.watch.relisted > 0);
         let of_workloads = Self::of_workloads(verdict);
         // A reason that is not about a duration means lasting damage.
         if verdict.reasons.len()
@@ -83,19 +84,16 @@ impl Grade {
         {
             return Some(Self::NeedsHelp);
         }
-        let healed = phases.fault.zip(phases.heal);
-        let healed = healed.map(|(fault, heal)| heal.millis_from(fault));
+        let healed = verdict.phases.fault.and(verdict.phases.heal_ms());
         let is_missed = |budget: Budget| missed.iter().any(|one| one.budget == budget);
-        let to_the_revert =
-            |to_ms: f64| healed.is_some_and(|healed| to_ms + millis(REVERT_MARGIN) >= healed);
         let outside = probes.iter().any(|(probe, report)| {
-            is_missed(Budget::of(*probe)) && to_the_revert(report.cleared_ms)
+            is_missed(Budget::of(*probe)) && reaches_revert(report.cleared_ms, healed)
         });
         let within = inside.iter().any(|(of, report)| {
             // An in-cluster outage that starts after the revert has its own duration.
             let before = healed.is_some_and(|healed| report.silence_at_ms < healed);
             let to_ms = report.silence_at_ms + report.silence_ms;
-            is_missed(Budget::inside(*of)) && before && to_the_revert(to_ms)
+            is_missed(Budget::inside(*of)) && before && reaches_revert(to_ms, healed)
         });
         let lasted = outside || within;
         let measured: Option<Vec<f64>> = missed.iter().map(|one| one.measured_ms).collect();
@@ -110,7 +108,7 @@ impl Grade {
         let returned: Vec<_> = returned.chain([Budget::PodsElsewhere]).collect();
         let mut endless = missed.iter().filter(|one| one.measured_ms.is_none());
         let grade = match worst {
-            Some(ms) => Self::Outage(Limit(Duration::from_millis(ms as u64))),
+            Some(ms) => Self::lasting(ms),
             None if endless.all(|one| returned.contains(&one.budget)) => Self::Returns,
             None => Self::NeedsHelp,
         };
@@ -122,14 +120,12 @@ impl Grade {
         let Some(impact) = &verdict.workloads else {
             return Vec::new();
         };
-        let phases = verdict.phases;
-        let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
+        let healed = verdict.phases.heal_ms();
         let grades = impact.exceeded().map(|check| {
-            let times = impact.cleared_ms(check).zip(healed);
-            let lasted =
-                times.is_some_and(|(to_ms, healed)| to_ms + millis(REVERT_MARGIN) >= healed);
+            let cleared = impact.cleared_ms(check);
+            let lasted = cleared.is_some_and(|to_ms| reaches_revert(to_ms, healed));
             match check.measured_ms() {
-                Some(ms) if !lasted => Self::Outage(Limit(Duration::from_millis(ms as u64))),
+                Some(ms) if !lasted => Self::lasting(ms),
                 _ if check.measured.is_some() => Self::Returns,
                 _ => Self::NeedsHelp,
             }

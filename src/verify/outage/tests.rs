@@ -15,10 +15,7 @@ fn sample(start_ms: u64, took_ms: u64, outcome: Outcome) -> Sample {
 }
 
 fn window(from_ms: u64, to_ms: u64) -> Window {
-    Window {
-        from: Moment(from_ms * 1000),
-        to: Moment(to_ms * 1000),
-    }
+    Window::new(Moment(from_ms * 1000), Moment(to_ms * 1000))
 }
 
 const GOOD: Outcome = Outcome::Good;

@@ -67,7 +67,7 @@ fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64
         if let Some(previous) = bars.last_mut() {
             previous.to = first.start;
         }
-        let at = first.start.millis_from(phases.origin()) / 1e3;
+        let at = phases.ms(first.start) / 1e3;
         let why = if is_lost(first) {
             LOST.to_owned()
         } else {

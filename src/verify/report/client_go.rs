@@ -44,23 +44,23 @@ fn states(measured: &Measured, [good, bad]: [&str; 2], phases: Phases) -> Vec<St
         title: good.to_owned(),
     };
     let (mut states, mut from) = (Vec::new(), phases.load);
-    for period in &measured.periods {
-        let [from_ms, to_ms] = [period.from, period.to].map(|it| it.millis_from(phases.origin()));
+    for (start, end) in measured.periods.iter() {
+        let [from_ms, to_ms] = [start, end].map(|it| phases.ms(it));
         // Overlapping periods are joined, so the worst one is a little longer than the figure in the table.
         let length = match (from_ms..to_ms).contains(&measured.figure.at_ms) {
             true => length(&measured.figure),
             false => seconds(to_ms - from_ms),
         };
         let (label, at) = (format!("{bad} for {length}"), from_ms / 1e3);
-        states.push(healthy(from, period.from.min(phases.end)));
+        states.push(healthy(from, start.min(phases.end)));
         states.push(State {
-            from: period.from,
-            to: period.to.min(phases.end),
+            from: start,
+            to: end.min(phases.end),
             colour: Colour::Bad,
             title: format!("{at:+.2} s: {label}"),
             label,
         });
-        from = period.to;
+        from = end;
     }
     states.push(healthy(from, phases.end));
     states.retain(|state| state.from < state.to);

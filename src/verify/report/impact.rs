@@ -2,7 +2,6 @@
 
 use crate::checks;
 use crate::client_go;
-use crate::judge::integrity_violations;
 use crate::sample::Probe;
 use crate::summary::seconds;
 use crate::verdict::{ProbeReport, Verdict};
@@ -41,9 +40,7 @@ fn api_clients(verdict: &Verdict) -> String {
             total(|report| report.samples)
         ),
     };
-    let outages = verdict.probes.keys().map(|probe| verdict.outage_ms(*probe));
-    let outages: Option<Vec<f64>> = outages.collect();
-    match outages.map(|outages| outages.into_iter().fold(0.0, f64::max)) {
+    match verdict.longest_outage_ms(|_| true) {
         None => format!("API clients had an outage that did not end ({requests})"),
         Some(0.0) => requests,
         Some(ms) => format!(
@@ -73,10 +70,9 @@ fn pods(verdict: &Verdict) -> String {
 
 fn data(verdict: &Verdict) -> String {
     let ledger = &verdict.ledger;
-    let violations = integrity_violations(ledger, &verdict.watch.in_place(), &verdict.registers);
     let api = checks::text::api_prefix(verdict);
     match ledger.lost {
-        0 if !violations.is_empty() => "the cluster returned inconsistent data".to_owned(),
+        0 if verdict.violates_integrity() => "the cluster returned inconsistent data".to_owned(),
         0 if !ledger.read || !ledger.etcd_read => format!("the {api}writes could not be checked"),
         0 => format!("no acknowledged {api}write was lost"),
         1 => format!("1 acknowledged {api}write was lost"),

@@ -132,7 +132,7 @@ fn observed(evidence: &Evidence) -> Vec<Lane> {
         if let Some(last) = states.last_mut() {
             last.to = event.at;
         }
-        let at = event.at.millis_from(evidence.run.phases.origin()) / 1e3;
+        let at = evidence.run.phases.ms(event.at) / 1e3;
         let blur = match event.blur_ms {
             0 => String::new(),
             ms => format!(" (at most {ms} ms earlier)"),

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::lanes::{Content, Lane};
-use crate::clock::{Moment, millis};
+use crate::clock::millis;
 use crate::evidence::RunRecord;
 use crate::outage::{Window, latency};
 use crate::sample::Sample;
@@ -29,11 +29,10 @@ fn parts(run: &RunRecord) -> Option<[Window; 3]> {
     let phases = run.phases;
     let fault = phases.fault?;
     let over = run.over();
-    let window = |from: Moment, to: Moment| Window { from, to };
     Some([
-        window(phases.from(), fault),
-        window(fault, over),
-        window(over, phases.end),
+        Window::new(phases.from(), fault),
+        Window::new(fault, over),
+        Window::new(over, phases.end),
     ])
 }
 

@@ -67,7 +67,7 @@ fn every_stale_period_is_kept_and_the_longest_counts() {
     stall(&mut evidence, "m3", 20 * S, 22 * S);
     stall(&mut evidence, "m3", 50 * S, 53 * S);
     let measured = measure(&evidence).unwrap().unwrap();
-    let ends = |of: &Measured| Vec::from_iter(of.periods.iter().map(|period| period.to));
+    let ends = |of: &Measured| Vec::from_iter(of.periods.iter().map(|(_, to)| to));
     assert_eq!(ends(&measured.informers[0]), []);
     assert_eq!(ends(&measured.informers[1]), [RECONNECTED]);
     assert_eq!(ends(&measured.informers[2]), [22 * S, 53 * S].map(Moment));
