@@ -47,6 +47,7 @@ mod series;
 mod spans;
 mod subject;
 mod summary;
+mod table;
 mod two_members;
 mod verdict;
 mod workload;

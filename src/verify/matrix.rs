@@ -28,6 +28,7 @@ use regent_model::name::ClusterName;
 
 use super::report;
 use super::scenario::{RESTART, RESTART_STORED, Target};
+use super::table::indented;
 
 /// The built-in matrix.
 pub const DEFAULT: &str = include_str!("embedded/matrix.yaml");
@@ -288,9 +289,7 @@ impl Matrix {
             if !cell.checks.is_empty() {
                 let _ = writeln!(text, "  checks: {}", cell.check_words());
             }
-            for reason in cell.reasons() {
-                let _ = writeln!(text, "  {reason}");
-            }
+            text += &indented(cell.reasons());
         }
         let _ = writeln!(text, "{}", self.headline());
         text

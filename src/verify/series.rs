@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::budget::{BudgetCheck, ENDLESS};
 use super::checks::text;
 use super::percentile::{Percentile, percentile};
-use super::summary::{resolution, seconds};
+use super::summary::{length, resolution, seconds};
+use super::table::Table;
 use super::verdict::{Ruling, Verdict};
 
 /// Several runs of one scenario.
@@ -52,12 +53,20 @@ pub struct Figure {
 /// Whether a series of `times` runs continues after `verdicts`. By default it stops at the first run that does not
 /// pass. A series that `measures` continues after failures, and repeats up to one void run for every four requested.
 pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
-    let count = |ruling| verdicts.iter().filter(|v| v.verdict == ruling).count();
-    let void = count(Ruling::Void);
+    let void = count(verdicts, Ruling::Void);
     match measures {
         true => verdicts.len() - void < times && void <= times.div_ceil(4),
-        false => verdicts.len() < times && count(Ruling::Pass) == verdicts.len(),
+        false => verdicts.len() < times && count(verdicts, Ruling::Pass) == verdicts.len(),
     }
+}
+
+fn count(verdicts: &[Verdict], ruling: Ruling) -> usize {
+    verdicts.iter().filter(|it| it.verdict == ruling).count()
+}
+
+/// The runs that are not void.
+fn valid(verdicts: &[Verdict]) -> impl Iterator<Item = &Verdict> {
+    verdicts.iter().filter(|it| it.verdict != Ruling::Void)
 }
 
 /// One in this many measured runs may be [unlucky](is_unlucky).
@@ -66,9 +75,8 @@ const UNLUCKY: usize = 5;
 /// Whether a measuring series is acceptable: every valid run passed, except that one in five may narrowly exceed a
 /// budget. Without that allowance, a gate of ten runs would fail an unchanged cluster up to a quarter of the time.
 pub fn is_bearable(verdicts: &[Verdict]) -> bool {
-    let shown = || verdicts.iter().filter(|one| one.verdict != Ruling::Void);
-    let failed = || shown().filter(|one| one.verdict == Ruling::Fail);
-    failed().all(is_unlucky) && failed().count() <= shown().count().div_ceil(UNLUCKY)
+    let failed = || valid(verdicts).filter(|one| one.verdict == Ruling::Fail);
+    failed().all(is_unlucky) && failed().count() <= valid(verdicts).count().div_ceil(UNLUCKY)
 }
 
 /// Whether a run failed only by exceeding budgets, by at most a factor of two. That happens when two etcd members split
@@ -85,26 +93,21 @@ fn is_unlucky(verdict: &Verdict) -> bool {
 
 /// Computes the statistics of several runs.
 pub fn series(verdicts: &[Verdict]) -> Series {
-    let count = |ruling| verdicts.iter().filter(|v| v.verdict == ruling).count();
     let mut found: Vec<(String, Vec<Option<f64>>)> = Vec::new();
-    let shows = |verdict: &&Verdict| verdict.verdict != Ruling::Void;
-    for (what, measured) in verdicts.iter().filter(shows).flat_map(figures) {
+    for (what, measured) in valid(verdicts).flat_map(figures) {
         match found.iter_mut().find(|(known, _)| *known == what) {
             Some((_, runs)) => runs.push(measured),
             None => found.push((what, vec![measured])),
         }
     }
-    let probes = verdicts
-        .iter()
-        .filter(shows)
-        .flat_map(|verdict| verdict.probes.values());
+    let probes = valid(verdicts).flat_map(|verdict| verdict.probes.values());
     Series {
         resolution_ms: probes
             .filter_map(|probe| probe.resolution_ms)
             .reduce(f64::max),
         runs: verdicts.len(),
-        passed: count(Ruling::Pass),
-        void: count(Ruling::Void),
+        passed: count(verdicts, Ruling::Pass),
+        void: count(verdicts, Ruling::Void),
         figures: found.into_iter().map(figure).collect(),
     }
 }
@@ -162,39 +165,21 @@ impl Series {
             ("P99", |figure| figure.p99),
         ];
         let known = |(_, of): &Column| self.figures.iter().any(|figure| of(figure).is_some());
-        let columns: Vec<Column> = columns.into_iter().filter(known).collect();
-        let _ = write!(
-            text,
-            "\n\n  {:<33} {:>5} {:>9}",
-            "measurement", "runs", "min"
-        );
-        for (name, _) in &columns {
-            let _ = write!(text, " {name:>22}");
+        let mut table = Table::of(&self.figures)
+            .left("measurement", 33, |figure| &figure.what)
+            .right("runs", 5, |figure| figure.runs)
+            .right("min", 9, |figure| length(figure.min_ms));
+        for (title, of) in columns.into_iter().filter(known) {
+            table = table.right(title, 22, |it| of(it).map_or_else(String::new, interval));
         }
-        let _ = writeln!(text, " {:>9}", "max");
-        let shown = |ms: Option<f64>| ms.map_or(ENDLESS.to_owned(), seconds);
-        for figure in &self.figures {
-            let (what, runs, min) = (&figure.what, figure.runs, shown(figure.min_ms));
-            let _ = write!(text, "  {what:<33} {runs:>5} {min:>9}");
-            for (_, of) in &columns {
-                let _ = write!(
-                    text,
-                    " {:>22}",
-                    of(figure).map_or_else(String::new, interval)
-                );
-            }
-            let never = match figure.never {
-                0 => String::new(),
-                never => format!("  {ENDLESS} in {never}"),
-            };
-            let _ = writeln!(text, " {:>9}{never}", shown(figure.max_ms));
-        }
+        let table = table.right("max", 9, |figure| match figure.never {
+            0 => length(figure.max_ms),
+            never => format!("{:>9}  {ENDLESS} in {never}", length(figure.max_ms)),
+        });
+        let _ = write!(text, "\n\n{}", table.text());
         if self.resolution_ms.is_some() {
-            let _ = writeln!(
-                text,
-                "  resolution of the probes: {}",
-                resolution(self.resolution_ms)
-            );
+            let resolution = resolution(self.resolution_ms);
+            let _ = writeln!(text, "  resolution of the probes: {resolution}");
         }
         let percentiles = self
             .figures

@@ -1,7 +1,7 @@
 //! Formats a verdict for a terminal.
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::Write;
 
 use super::budget::ENDLESS;
 use super::checks;
@@ -15,6 +15,7 @@ use super::probe::Probed;
 use super::registers::RegistersReport;
 use super::sample::Probe;
 use super::subject::{CLIENTS, is_emulated};
+use super::table::{Table, indented};
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict, resolution_ms};
 use super::workload_impact::WorkloadImpact;
 
@@ -30,28 +31,18 @@ pub fn headline(verdict: &Verdict) -> String {
     let outages = Probe::ALL
         .into_iter()
         .filter(|probe| *probe != Probe::Watch && verdict.probes.contains_key(probe))
-        .map(|probe| {
-            let outage = match verdict.outage_ms(probe) {
-                None => ENDLESS.to_owned(),
-                Some(0.0) => "no outage".to_owned(),
-                Some(ms) => seconds(ms),
-            };
-            format!("{} {outage}", probe.title())
+        .map(|probe| match verdict.outage_ms(probe) {
+            Some(0.0) => format!("{} no outage", probe.title()),
+            ms => format!("{} {}", probe.title(), length(ms)),
         })
         .collect::<Vec<_>>()
         .join(", ");
     let ledger = &verdict.ledger;
     let api = checks::text::api_prefix(verdict);
-    let data = if ledger.read {
-        format!(
-            "{} of {} acknowledged {api}writes lost",
-            ledger.lost, ledger.acknowledged
-        )
-    } else {
-        format!(
-            "{} acknowledged {api}writes not checked",
-            ledger.acknowledged
-        )
+    let writes = format!("{} acknowledged {api}writes", ledger.acknowledged);
+    let data = match ledger.read {
+        true => format!("{} of {writes} lost", ledger.lost),
+        false => format!("{writes} not checked"),
     };
     let emulated = match verdict.subject.versions.get(super::subject::SLOWDOWN) {
         Some(slowdown) => format!(
@@ -105,27 +96,17 @@ pub fn brief(verdict: &Verdict) -> String {
         return summary(verdict);
     }
     let headline = headline(verdict);
-    let mut text = format!("{headline}\n\n");
-    let mut row = |probe: &str, [requests, failed, outage, resolution]: [&dyn Display; 4]| {
-        let _ = writeln!(
-            text,
-            "  {probe:<18} {requests:>8} {failed:>7} {outage:>9} {resolution:>11}"
-        );
-    };
-    row("probe", [&"requests", &"failed", &"outage", &"resolution"]);
-    for (probe, report) in &verdict.probes {
-        let outage = verdict.outage_ms(*probe);
-        let outage = outage.map_or(ENDLESS.to_owned(), seconds);
-        let resolution = resolution(verdict.resolution_ms(*probe));
-        row(
-            probe.title(),
-            [&report.samples, &report.failed, &outage, &resolution],
-        );
-    }
+    let table = Table::of(&verdict.probes)
+        .left("probe", 18, |(probe, _)| probe.title())
+        .right("requests", 8, |(_, it)| it.samples)
+        .right("failed", 7, |(_, it)| it.failed)
+        .right("outage", 9, |(probe, _)| length(verdict.outage_ms(*probe)))
+        .right("resolution", 11, |(probe, _)| {
+            resolution(verdict.resolution_ms(*probe))
+        });
+    let mut text = format!("{headline}\n\n{}", table.text());
     text.push_str(&applications(verdict, false));
-    for reason in &verdict.reasons {
-        let _ = writeln!(text, "  {reason}");
-    }
+    text += &indented(&verdict.reasons);
     if may_be_overloaded(verdict) {
         text.push_str(SATURATED_NOTE);
     }
@@ -141,43 +122,27 @@ pub fn summary(verdict: &Verdict) -> String {
     text.push('\n');
     // Without load there is nothing to tabulate, and the headline has the first reason.
     let never_started = never_started(verdict);
-    for reason in verdict.reasons.iter().skip(never_started.into()) {
-        let _ = writeln!(text, "  {reason}");
-    }
+    text += &indented(verdict.reasons.iter().skip(never_started.into()));
     if never_started {
         return text;
     }
     if may_be_overloaded(verdict) {
         text.push_str(SATURATED_NOTE);
     }
-    probe_table(&mut text, &verdict.probes, |probe, _| {
-        verdict.outage_ms(probe)
-    });
+    text += &probe_table(&verdict.probes, |probe, _| verdict.outage_ms(probe));
     if !verdict.inside.is_empty() {
-        let _ = writeln!(
-            text,
-            "\n  {:<18} {:>9} {:>7} {:>9} {:>11} {:>16} {:>10}",
-            "from pods", "requests", "failed", "gap", "resolution", "in worst 30 s", "worst node"
-        );
+        let interval_ms = millis(every(verdict.load));
+        let table = Table::of(&verdict.inside)
+            .left("from pods", 18, |(of, _)| of.title())
+            .right("requests", 9, |(_, it)| it.questions)
+            .right("failed", 7, |(_, it)| it.failed)
+            .right("gap", 9, |(_, it)| seconds(it.silence_ms))
+            .right("resolution", 11, |_| resolution(Some(interval_ms)))
+            .right("in worst 30 s", 16, |(_, it)| unanswered(it))
+            .right("worst node", 10, |(_, it)| &it.node);
+        let _ = write!(text, "\n{}", table.text());
     }
-    for (of, report) in &verdict.inside {
-        let _ = writeln!(
-            text,
-            "  {:<18} {:>9} {:>7} {:>9} {:>11} {:>16} {:>10}",
-            of.title(),
-            report.questions,
-            report.failed,
-            seconds(report.silence_ms),
-            resolution(Some(millis(every(verdict.load)))),
-            unanswered(report),
-            report.node,
-        );
-    }
-    text.push_str(&applications(verdict, true));
-    for line in facts(verdict) {
-        let _ = writeln!(text, "  {line}");
-    }
-    text
+    text + &applications(verdict, true) + &indented(facts(verdict))
 }
 
 /// The sections on controllers, and on the user's workloads and checks.
@@ -200,48 +165,28 @@ pub(super) fn unanswered(report: &InsideReport) -> String {
     }
 }
 
-/// The length of the outage; None if it did not end.
-fn outage(report: &ProbeReport) -> Option<f64> {
-    report.recovered.then_some(report.outage_ms)
-}
-
+/// The table of all measurements, after an empty line.
 fn probe_table(
-    text: &mut String,
     probes: &BTreeMap<Probe, ProbeReport>,
     outage: impl Fn(Probe, &ProbeReport) -> Option<f64>,
-) {
-    let _ = writeln!(
-        text,
-        "\n  {:<18} {:>8} {:>7} {:>5} {:>9} {:>11} {:>9} {:>9} {:>9} {:>9} {:>11}",
-        "probe",
-        "requests",
-        "failed",
-        "slow",
-        "outage",
-        "resolution",
-        "slowest",
-        "gap",
-        "p50",
-        "p99",
-        "late (p99)"
-    );
-    for (probe, report) in probes {
-        let _ = writeln!(
-            text,
-            "  {:<18} {:>8} {:>7} {:>5} {:>9} {:>11} {:>9} {:>9} {:>9} {:>9} {:>11}",
-            probe.title(),
-            report.samples,
-            report.failed,
-            report.slow,
-            outage(*probe, report).map_or(ENDLESS.to_owned(), seconds),
-            resolution(resolution_ms(probes, *probe)),
-            seconds(report.max_ms),
-            seconds(report.longest_gap_ms),
-            milliseconds(report.p50_ms),
-            milliseconds(report.p99_ms),
-            milliseconds(report.late_starts.p99_ms),
-        );
-    }
+) -> String {
+    let table = Table::of(probes)
+        .left("probe", 18, |(probe, _)| probe.title())
+        .right("requests", 8, |(_, it)| it.samples)
+        .right("failed", 7, |(_, it)| it.failed)
+        .right("slow", 5, |(_, it)| it.slow)
+        .right("outage", 9, |(probe, it)| length(outage(*probe, it)))
+        .right("resolution", 11, |(probe, _)| {
+            resolution(resolution_ms(probes, *probe))
+        })
+        .right("slowest", 9, |(_, it)| seconds(it.max_ms))
+        .right("gap", 9, |(_, it)| seconds(it.longest_gap_ms))
+        .right("p50", 9, |(_, it)| milliseconds(it.p50_ms))
+        .right("p99", 9, |(_, it)| milliseconds(it.p99_ms))
+        .right("late (p99)", 11, |(_, it)| {
+            milliseconds(it.late_starts.p99_ms)
+        });
+    format!("\n{}", table.text())
 }
 
 /// Formats the results of `regent probe`.
@@ -251,29 +196,28 @@ pub fn went_through(probed: &Probed) -> String {
         let _ = writeln!(text, "{reason}");
     }
     // Include partial failure, as the budget and the JSON do.
-    probe_table(&mut text, &probed.probes, |probe, report| match probe {
-        Probe::Watch => outage(report),
+    text += &probe_table(&probed.probes, |probe, report| match probe {
+        Probe::Watch => report.recovered.then_some(report.outage_ms),
         _ => probed.outages_ms.get(&probe).copied().flatten(),
     });
     text.push('\n');
     if let Some(workloads) = &probed.workloads {
         text.push_str(&workloads.section(false, "the JSON output"));
     }
-    for line in data_facts(&probed.ledger, &probed.watch, &probed.registers) {
-        let _ = writeln!(text, "  {line}");
+    text + &indented(data_facts(&probed.ledger, &probed.watch, &probed.registers))
+}
+
+/// The words that follow the number of indeterminate writes: how many of them are `stored`, and what is `lost`.
+pub(super) fn losses(is_checked: bool, stored: u64, lost: u64) -> String {
+    match is_checked {
+        true => format!(" ({stored} of them stored), {lost} lost"),
+        false => ", losses not checked".to_owned(),
     }
-    text
 }
 
 /// Returns one line for each data check.
 fn data_facts(ledger: &Ledger, watch: &WatchReport, registers: &RegistersReport) -> Vec<String> {
-    let afterwards = match ledger.read {
-        true => format!(
-            " ({} of them stored), {} lost",
-            ledger.indeterminate_stored, ledger.lost
-        ),
-        false => ", losses not checked".to_owned(),
-    };
+    let afterwards = losses(ledger.read, ledger.indeterminate_stored, ledger.lost);
     let mut lines = vec![
         format!(
             "writes: {} acknowledged, {} rejected, {} indeterminate{afterwards}, {} stale reads",
@@ -388,6 +332,11 @@ pub(super) fn word(ruling: Ruling) -> &'static str {
 
 pub(super) fn seconds(ms: f64) -> String {
     format!("{:.2} s", ms / 1e3)
+}
+
+/// Formats a time that may not have ended.
+pub(super) fn length(ms: Option<f64>) -> String {
+    ms.map_or(ENDLESS.to_owned(), seconds)
 }
 
 /// Formats the resolution of a measurement.

@@ -1,6 +1,5 @@
 //! Describes the checks' results for people.
 
-use std::fmt::Write as _;
 use std::ops::Range;
 
 use regent_model::event::abridged;
@@ -8,7 +7,8 @@ use regent_model::event::abridged;
 use super::report::CheckReport;
 use crate::budget::ENDLESS;
 use crate::evidence::INTERRUPTED;
-use crate::summary::seconds;
+use crate::summary::{losses, seconds};
+use crate::table::{Table, indented};
 use crate::verdict::Verdict;
 
 /// The number of checks that a headline names.
@@ -77,38 +77,16 @@ pub(crate) fn table(verdict: &Verdict) -> String {
     let Some(width) = checks.iter().map(|it| it.name.chars().count()).max() else {
         return String::new();
     };
-    let (width, mut text) = (width.max(18), String::new());
-    let mut row = |name: &str, [attempts, failed, outage, resolution, budget, from]: [&str; 6]| {
-        let _ = writeln!(
-            text,
-            "  {name:<width$} {attempts:>8} {failed:>7} {outage:>9} {resolution:>11} {budget:>9}  {from}"
-        );
-    };
-    let head = [
-        "attempts",
-        "failed",
-        "outage",
-        "resolution",
-        "budget",
-        "from",
-    ];
-    row("check", head);
-    for check in checks {
-        let budget = check.budget_ms.map(|ms| seconds(ms as f64));
-        let cells = [
-            check.attempts.to_string(),
-            check.failed.to_string(),
-            outage(check),
-            seconds(check.resolution_ms),
-            budget.unwrap_or_else(|| "none".to_owned()),
-            check.from.join(", "),
-        ];
-        row(&check.name, cells.each_ref().map(String::as_str));
-    }
-    for note in notes(verdict) {
-        let _ = writeln!(text, "  {note}");
-    }
-    text + "\n"
+    let budget = |ms: Option<u64>| ms.map_or("none".to_owned(), |ms| seconds(ms as f64));
+    let table = Table::of(checks)
+        .left("check", width.max(18), |check| &check.name)
+        .right("attempts", 8, |check| check.attempts)
+        .right("failed", 7, |check| check.failed)
+        .right("outage", 9, outage)
+        .right("resolution", 11, |check| seconds(check.resolution_ms))
+        .right("budget", 9, |check| budget(check.budget_ms))
+        .left("from", 0, |check| check.from.join(", "));
+    table.text() + &indented(notes(verdict)) + "\n"
 }
 
 /// What the table cannot show: partial failures, an outage that the revert ended, unobserved time, and the ledgers.
@@ -139,13 +117,7 @@ pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
             notes.push(format!("{name}: could not run for {time}"));
         }
         if let Some(ledger) = &check.ledger {
-            let end = match ledger.listed {
-                true => format!(
-                    " ({} of them stored), {} lost",
-                    ledger.indeterminate_stored, ledger.lost
-                ),
-                false => ", losses not checked".to_owned(),
-            };
+            let end = losses(ledger.listed, ledger.indeterminate_stored, ledger.lost);
             notes.push(format!(
                 "{name}: in the whole run, {} writes acknowledged, {} indeterminate{end}",
                 ledger.acknowledged, ledger.indeterminate

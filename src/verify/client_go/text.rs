@@ -1,12 +1,11 @@
 //! Words the probe's measurements for the terminal, the report and a series of runs.
 
-use std::fmt::Write as _;
-
 use serde::Serialize;
 
 use super::{ClientGoFigure, ClientGoReport, worst};
 use crate::sample::SLOW;
 use crate::summary::{resolution, seconds};
+use crate::table::{Table, indented};
 use crate::verdict::Verdict;
 
 /// One figure in words.
@@ -98,29 +97,18 @@ fn groups(report: &ClientGoReport) -> Vec<Row> {
 
 /// Returns the table for a terminal, which starts with an empty line. Empty if nothing was measured.
 pub(crate) fn table(verdict: &Verdict) -> String {
-    let mut text = String::new();
     let rows = verdict.client_go.as_ref().map(groups).unwrap_or_default();
     if rows.is_empty() {
-        return text;
+        return String::new();
     }
-    let mut line = |server: &str, [stale, stale_by, leaderless, leaderless_by]: [&str; 4]| {
-        let _ = write!(
-            text,
-            "\n  {server:<18} {stale:>14} {stale_by:>10} {leaderless:>13} {leaderless_by:>10}"
-        );
-    };
-    let titles = ["informer stale", "resolution", "no leader", "resolution"];
-    line("client-go on", titles);
-    for Row { server, cells } in &rows {
-        let [a, b] = cells;
-        let words = [&a.length, &a.resolution, &b.length, &b.resolution];
-        line(server, words.map(String::as_str));
-    }
-    text.push('\n');
-    for note in advice(verdict).iter().flat_map(|advice| advice.lines()) {
-        let _ = writeln!(text, "  {note}");
-    }
-    text
+    let table = Table::of(&rows)
+        .left("client-go on", 18, |row| &row.server)
+        .right("informer stale", 14, |row| &row.cells[0].length)
+        .right("resolution", 10, |row| &row.cells[0].resolution)
+        .right("no leader", 13, |row| &row.cells[1].length)
+        .right("resolution", 10, |row| &row.cells[1].resolution);
+    let advice = advice(verdict).unwrap_or_default();
+    format!("\n{}{}", table.text(), indented(advice.lines()))
 }
 
 /// Explains an informer that stayed stale for longer than the run could show, and what shortens that.

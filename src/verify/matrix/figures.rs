@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::budget::ENDLESS;
 use crate::sample::Probe;
-use crate::summary::{milliseconds, seconds};
+use crate::summary::{length, milliseconds, seconds};
 use crate::verdict::{Ruling, Verdict};
 
 /// The outage and latency that clients outside the cluster saw, and the duration of the cell.
@@ -42,9 +41,8 @@ impl Figures {
             false => seconds(ms),
         };
         let outage = match self.outage_ms {
-            None => ENDLESS.to_owned(),
             Some(0.0) => "none".to_owned(),
-            Some(ms) => seconds(ms),
+            ms => length(ms),
         };
         [outage, short(self.p50_ms), short(self.p95_ms)]
     }

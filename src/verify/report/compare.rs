@@ -12,6 +12,7 @@ use crate::Matrix;
 use crate::budget::ENDLESS;
 use crate::series::figures;
 use crate::summary::{headline, seconds};
+use crate::table::Table;
 use crate::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("compare.html");
@@ -148,15 +149,11 @@ impl Comparison {
             let _ = writeln!(text, "{run}");
         }
         if !self.figures.is_empty() {
-            let _ = writeln!(
-                text,
-                "\n  {:<33} {:>9} {:>9}",
-                "measurement", "first", "second"
-            );
-        }
-        for Beside { what, ms } in &self.figures {
-            let [first, second] = ms.map(shown);
-            let _ = writeln!(text, "  {what:<33} {first:>9} {second:>9}");
+            let table = Table::of(&self.figures)
+                .left("measurement", 33, |figure| &figure.what)
+                .right("first", 9, |figure| shown(figure.ms[0]))
+                .right("second", 9, |figure| shown(figure.ms[1]));
+            let _ = write!(text, "\n{}", table.text());
         }
         text.push('\n');
         for Difference { what, was } in &self.differences {

@@ -11,9 +11,8 @@ use super::line::Kind;
 use super::services::Services;
 use super::shown;
 use super::timeline::Timeline;
-use crate::budget::ENDLESS;
 use crate::clock::millis;
-use crate::summary::seconds;
+use crate::summary::{length, seconds};
 
 const SERVICE_OUTAGE: &str = "serviceOutage";
 const SERVICES: &str = "services";
@@ -222,9 +221,8 @@ impl WorkloadBudgetCheck {
     pub(crate) fn result(&self) -> String {
         let amount = match (&self.unmeasured, self.measured) {
             (Some(why), _) => return format!("not measured: {why}"),
-            (None, None) => ENDLESS.to_owned(),
             (None, Some(count)) if self.key == CONTAINER_RESTARTS => count.to_string(),
-            (None, Some(ms)) => seconds(ms),
+            (None, ms) => length(ms),
         };
         match self.name.as_ref().filter(|_| self.key != SERVICES) {
             Some(name) => format!("{amount} (worst: {name})"),
