@@ -31,11 +31,11 @@ use regent_model::plan::derive::twin_name;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 use rustls::ClientConfig;
 
-use super::scenario::{Fault, Scenario, Target};
+use super::scenario::{Scenario, Target};
 use super::subject::digest;
 
 pub(super) use measure::measure;
-pub(super) use record::{Attempt, Line};
+pub(super) use record::{Attempt, Line, attempts};
 pub use report::{CheckLedger, CheckReport};
 pub(super) use runner::Running;
 pub(super) use surroundings::Surroundings;
@@ -152,9 +152,7 @@ impl Checks {
 
     /// Describes the first check that cannot be judged, because the scenario hits every node that could run it.
     pub fn unobservable(&self, plan: &Plan, scenario: &Scenario) -> Option<String> {
-        let Fault::Node { target, .. } = &scenario.fault else {
-            return None;
-        };
+        let target = scenario.fault.target()?;
         let is_alone = |node: &NodePlan| plan.nodes_with(node.role).count() == 1;
         let is_hit = |node: &NodePlan| match target {
             Target::Host => true,

@@ -28,7 +28,7 @@ use regent_model::name::ClusterName;
 
 use super::report;
 use super::scenario::{RESTART, RESTART_STORED, Target};
-use super::table::indented;
+use super::table::{distinct, indented};
 
 /// The built-in matrix.
 pub const DEFAULT: &str = include_str!("embedded/matrix.yaml");
@@ -310,25 +310,15 @@ impl Matrix {
     /// Whether every cell has run and is as expected, or is unsupported. At least one cell must have a result, unless
     /// the matrix is an empty shard.
     pub fn is_fine(&self) -> bool {
-        let shows = |cell: &Cell| matches!(cell.seen, Some(Seen::Grade { .. }));
-        let is_shown = self.cells.is_empty() || self.cells.iter().any(shows);
+        let is_shown = self.cells.is_empty() || self.cells.iter().any(Cell::is_graded);
         is_shown && self.cells.iter().all(Cell::is_fine)
     }
 
     /// The distinct faults and targets: the rows and columns of the page.
     fn axes(&self) -> (Vec<String>, Vec<&Target>) {
-        let mut all: Vec<String> = Vec::new();
-        let mut targets: Vec<&Target> = Vec::new();
-        for cell in &self.cells {
-            let what = cell.what();
-            if !all.contains(&what) {
-                all.push(what);
-            }
-            if !targets.contains(&&cell.target) {
-                targets.push(&cell.target);
-            }
-        }
-        (all, targets)
+        let faults = distinct(self.cells.iter().map(Cell::what));
+        let targets = distinct(self.cells.iter().map(|cell| &cell.target));
+        (faults, targets)
     }
 
     fn cell(&self, what: &str, target: &Target) -> Option<&Cell> {

@@ -114,11 +114,8 @@ impl Scenario {
     /// The pods or the Lease whose node the fault hits, if the target names any.
     #[doc(hidden)]
     pub fn object(&self) -> Option<&ObjectTarget> {
-        match &self.fault {
-            Fault::Node {
-                target: Target::NodeOf(object),
-                ..
-            } => Some(object),
+        match self.fault.target()? {
+            Target::NodeOf(object) => Some(object),
             _ => None,
         }
     }
@@ -213,6 +210,16 @@ pub enum Fault {
     RestartLoadBalancer,
     /// A shell command runs.
     Command(String),
+}
+
+impl Fault {
+    /// The target, if the fault is injected into nodes.
+    pub(super) fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Node { target, .. } => Some(target),
+            Self::RestartLoadBalancer | Self::Command(_) => None,
+        }
+    }
 }
 
 /// The nodes that a fault is injected into. A role is written in kebab case, such as `etcd-leader`, and is resolved just

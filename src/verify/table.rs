@@ -1,4 +1,4 @@
-//! Tables for a terminal.
+//! Tables and lists for people.
 
 use std::fmt::{Display, Write as _};
 use std::iter::once;
@@ -46,4 +46,15 @@ impl<R: Copy> Table<R> {
 /// Indents lines like the rows of a table.
 pub(crate) fn indented(lines: impl IntoIterator<Item = impl Display>) -> String {
     lines.into_iter().map(|it| format!("  {it}\n")).collect()
+}
+
+/// Returns each item once, in the order of first appearance.
+pub(crate) fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut distinct = Vec::new();
+    for item in items {
+        if !distinct.contains(&item) {
+            distinct.push(item);
+        }
+    }
+    distinct
 }

@@ -7,12 +7,13 @@ use regent_model::config::{FailureShare, MAX_CHECK_NAME};
 use regent_model::event::abridged;
 use regent_model::text::printable;
 
-use super::record::{Attempt, Definition, Line, MAX_DETAIL};
+use super::record::{Attempt, Definition, Line, MAX_DETAIL, attempts};
 use super::report::{CheckLedger, CheckReport};
 use crate::clock::{Moment, millis};
 use crate::evidence::{INTERRUPTED, Phases};
 use crate::outage::Window;
 use crate::summary::seconds;
+use crate::table::distinct;
 
 /// A check counts as unobserved when its next attempt is this much overdue.
 const OVERDUE: Duration = Duration::from_secs(1);
@@ -96,11 +97,10 @@ struct Wait {
 impl<'a> Recorded<'a> {
     fn of(definition: &'a Definition, lines: &'a [Line], phases: Phases) -> Self {
         let name = &definition.name;
-        let (mut attempts, mut ready, mut not_ready, mut list) = (Vec::new(), None, None, None);
+        let (mut ready, mut not_ready, mut list) = (None, None, None);
         let (mut to, mut until) = (phases.end, phases.end);
         for line in lines {
             match line {
-                Line::Attempt(attempt) if attempt.check == *name => attempts.push(attempt),
                 Line::Ready { check, at_us } if check == name => ready = Some(*at_us),
                 Line::NotReady { check, why } if check == name => not_ready = Some(why.as_str()),
                 Line::End {
@@ -114,7 +114,7 @@ impl<'a> Recorded<'a> {
                 _ => {}
             }
         }
-        attempts.sort_by_key(|attempt| attempt.start);
+        let attempts = attempts(lines, name);
         let observed = attempts.iter().copied().filter(|it| it.is_observed());
         let from = phases.fault.map(|fault| phases.command.unwrap_or(fault));
         Self {
@@ -219,6 +219,7 @@ impl<'a> Recorded<'a> {
             name: printable(&definition.name, MAX_CHECK_NAME),
             kind: printable(&definition.kind, MAX_CHECK_NAME),
             target: printable(&definition.target, MAX_DETAIL),
+            from: distinct(counted.iter().map(|it| printable(&it.from, MAX_DETAIL))),
             every_ms: definition.every_ms,
             attempts: counted.len() as u64,
             failed: failed.len() as u64,
@@ -242,12 +243,6 @@ impl<'a> Recorded<'a> {
             ledger: (definition.kind == "ledger").then(|| self.ledger()),
             ..CheckReport::default()
         };
-        for attempt in &counted {
-            let from = printable(&attempt.from, MAX_DETAIL);
-            if !report.from.contains(&from) {
-                report.from.push(from);
-            }
-        }
         for attempt in failed {
             let cause = printable(&attempt.outcome, MAX_CHECK_NAME);
             *report.failures.entry(cause).or_default() += 1;

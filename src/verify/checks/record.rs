@@ -45,6 +45,17 @@ pub(crate) enum Line {
     },
 }
 
+/// Returns the attempts of one check, by start.
+pub(crate) fn attempts<'a>(lines: &'a [Line], check: &str) -> Vec<&'a Attempt> {
+    let attempts = lines.iter().filter_map(|line| match line {
+        Line::Attempt(attempt) if attempt.check == check => Some(attempt),
+        _ => None,
+    });
+    let mut attempts: Vec<_> = attempts.collect();
+    attempts.sort_by_key(|attempt| attempt.start);
+    attempts
+}
+
 /// A check as the run used it. It holds no credentials and no arguments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Definition {

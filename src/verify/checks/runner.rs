@@ -235,6 +235,11 @@ impl Active {
         self.attempter.shared.clock.now()
     }
 
+    /// A slow check gets time for at least two attempts.
+    fn least_wait(&self) -> Duration {
+        2 * self.spec().interval() + self.spec().time_limit()
+    }
+
     /// Starts attempts on schedule, whether or not earlier ones have finished.
     async fn schedule(self: Arc<Self>) {
         let mut turns = tokio::time::interval(node_time::on_host(self.spec().interval()));
@@ -284,11 +289,9 @@ impl Active {
             return true;
         }
         let failing_since = starts(false).filter(|start| Some(*start) > success).min();
-        let spec = self.spec();
-        let budget = spec.budget.map_or(Duration::ZERO, |budget| budget.0);
-        let one_attempt = 2 * spec.interval() + spec.time_limit();
+        let budget = self.spec().budget.map_or(Duration::ZERO, |budget| budget.0);
         let spent = failing_since.unwrap_or(ending.at).after(budget);
-        self.now() > spent.max(ending.at.after(ending.grace.max(one_attempt)))
+        self.now() > spent.max(ending.at.after(ending.grace.max(self.least_wait())))
     }
 
     async fn await_ready(&self, limit: Duration, events: &Events) -> bool {
@@ -308,9 +311,7 @@ impl Active {
                 log.others.push(Line::Ready { check, at_us: now });
                 return true;
             };
-            // A slow check gets time for at least two attempts.
-            let least = 2 * self.spec().interval() + self.spec().time_limit();
-            if now.since(began) >= limit.max(least) {
+            if now.since(began) >= limit.max(self.least_wait()) {
                 self.log().others.push(Line::NotReady { check, why });
                 return false;
             }

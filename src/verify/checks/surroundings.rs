@@ -10,7 +10,7 @@ use regent_model::plan::{NodePlan, NodeRole, Plan};
 use super::runner::StartError;
 use crate::in_cluster_probes::service_address;
 use crate::observe::Recorder;
-use crate::scenario::{Fault, Scenario, Target};
+use crate::scenario::{Scenario, Target};
 
 /// What checks need from the cluster and the run.
 pub(crate) struct Surroundings<'a> {
@@ -32,13 +32,10 @@ impl<'a> Surroundings<'a> {
         scenario: &Scenario,
         recorder: &Recorder,
     ) -> Result<Self, StartError> {
-        let is_likely_hit = |node: &NodePlan| match &scenario.fault {
-            Fault::Node { target, .. } => match target {
-                Target::Node(name) => node.name == *name,
-                _ if target.spares_workers() => node.role == NodeRole::ControlPlane,
-                _ => node.role == NodeRole::Worker,
-            },
-            Fault::RestartLoadBalancer | Fault::Command(_) => node.role == NodeRole::ControlPlane,
+        let is_likely_hit = |node: &NodePlan| match scenario.fault.target() {
+            Some(Target::Node(name)) => node.name == *name,
+            Some(target) if !target.spares_workers() => node.role == NodeRole::Worker,
+            _ => node.role == NodeRole::ControlPlane,
         };
         let mut planned: Vec<_> = site.plan.nodes.iter().filter(|it| it.joins()).collect();
         planned.sort_by_key(|node| is_likely_hit(node));

@@ -24,14 +24,6 @@ fn checks(items: &str, directory: &Utf8Path) -> Result<Checks, UnusableFile> {
     Checks::new(loaded.unwrap().spec.checks, directory)
 }
 
-fn attempts<'a>(lines: &'a [Line], name: &str) -> Vec<&'a Attempt> {
-    let attempts = lines.iter().filter_map(|line| match line {
-        Line::Attempt(attempt) if attempt.check == name => Some(attempt),
-        _ => None,
-    });
-    attempts.collect()
-}
-
 /// Ends the checks as a run does after a fault at `fault`, and returns their lines and their measurement.
 async fn finish(
     mut running: Running,

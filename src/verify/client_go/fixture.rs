@@ -75,10 +75,7 @@ pub(crate) fn edit(evidence: &mut Evidence, controller: &str, change: impl Fn(&m
         Record::Event(event) if event.controller.as_str() == controller => change(event),
         _ => true,
     });
-    records.sort_by_key(|record| match record {
-        Record::Event(event) => Some(event.at),
-        _ => None,
-    });
+    records.sort_by_key(|record| record.event().map(|event| event.at));
 }
 
 /// Delays the deliveries of one informer from `from` until `to`.

@@ -205,10 +205,7 @@ mod tests {
             log in "((18446744073709551615|[0-9]{1,8}) (seen|renew|connect|alive|.)( -?[0-9]){0,3};){0,20}"
         ) {
             let records = records(&line(&format!("1 start;5 seen 0 7;999999999 alive;{log}"))).unwrap();
-            let times = records.iter().filter_map(|record| match record {
-                Record::Event(event) => Some(event.at),
-                _ => None,
-            });
+            let times = records.iter().filter_map(Record::event).map(|event| event.at);
             prop_assert!(times.is_sorted());
         }
     }

@@ -75,12 +75,9 @@ pub(crate) fn measure(evidence: &Evidence) -> Option<Result<Measurements, String
     schedule.sort_unstable();
     let (mut informers, mut elections) = (Vec::new(), Vec::new());
     for name in controllers {
-        let events = records.iter().filter_map(|record| match record {
-            Record::Event(event) if event.controller == *name => Some(event),
-            _ => None,
-        });
+        let events = records.iter().filter_map(Record::event);
         let controller = Controller {
-            events: events.collect(),
+            events: events.filter(|event| event.controller == *name).collect(),
             fault,
             heal: phases.heal,
             until,

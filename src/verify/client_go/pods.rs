@@ -57,10 +57,7 @@ pub(crate) enum ClientGoError {
 /// Chooses the nodes that get a pod, workers first. A pod on a node that is hit shows nothing about client-go, so there
 /// is a spare one unless the first node is certainly spared. `with_command` is true if a command runs as well.
 pub(crate) fn placement(plan: &Plan, fault: &Fault, with_command: bool) -> Vec<NodeName> {
-    let target = match fault {
-        Fault::Node { target, .. } => Some(target),
-        Fault::RestartLoadBalancer | Fault::Command(_) => None,
-    };
+    let target = fault.target();
     let is_named = |node: &NodePlan| matches!(target, Some(Target::Node(it)) if *it == node.name);
     let mut nodes: Vec<_> = plan.nodes.iter().filter(|node| node.joins()).collect();
     nodes.sort_by_key(|node| (is_named(node), node.role != NodeRole::Worker));

@@ -187,6 +187,10 @@ impl Cell {
         format!("{what}{target}{more}")
     }
 
+    pub(super) fn is_graded(&self) -> bool {
+        matches!(self.seen, Some(Seen::Grade { .. }))
+    }
+
     /// Whether the cell must still run. A void run is repeated.
     pub fn is_open(&self) -> bool {
         matches!(self.seen, None | Some(Seen::Void { .. }))

@@ -6,7 +6,7 @@ use regent_model::text::printable;
 use serde::{Deserialize, Serialize};
 
 use super::grade::reaches_revert;
-use super::{Cell, Grade, Matrix, Seen};
+use super::{Cell, Grade, Matrix};
 use crate::checks::{CheckReport, text};
 use crate::verdict::{Ruling, Verdict};
 
@@ -71,8 +71,7 @@ impl Matrix {
         if changed.is_empty() {
             return Ok(());
         }
-        let is_graded = |cell: &Cell| matches!(cell.seen, Some(Seen::Grade { .. }));
-        if self.cells.iter().any(is_graded) {
+        if self.cells.iter().any(Cell::is_graded) {
             return Err(changed.into_iter().collect());
         }
         // Whether a cell is supported depends on the checks too.

@@ -6,8 +6,8 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use regent_model::text::printable;
 
-use super::lanes::{Colour, Content, Lane, State};
-use crate::checks::{Attempt, Line, text};
+use super::lanes::{Colour, Lane, State};
+use crate::checks::{Attempt, Line, attempts, text};
 use crate::evidence::Evidence;
 use crate::verdict::Verdict;
 
@@ -20,22 +20,14 @@ const LOST: &str = "acknowledged, later lost";
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let lines = &evidence.optional.checks;
     let lane = |name: &str| {
-        let attempts = lines.iter().filter_map(|line| match line {
-            Line::Attempt(attempt) if attempt.check == name => Some(attempt),
-            _ => None,
-        });
-        let mut attempts: Vec<_> = attempts.collect();
-        attempts.sort_by_key(|attempt| attempt.start);
         let stored = lines.iter().find_map(|line| match line {
             Line::List { attempt, records } if attempt.check == name && attempt.is_good() => {
                 Some(records.iter().copied().collect::<BTreeSet<u64>>())
             }
             _ => None,
         });
-        Lane {
-            label: printable(&format!("check {name}"), LABEL),
-            content: Content::States(bars(evidence, &attempts, stored.as_ref())),
-        }
+        let bars = bars(evidence, &attempts(lines, name), stored.as_ref());
+        Lane::of_states(printable(&format!("check {name}"), LABEL), bars)
     };
     let lanes = lines.iter().filter_map(|line| match line {
         Line::Check(definition) => Some(lane(&definition.name)),
@@ -64,22 +56,20 @@ fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64
             _ if first.has_failed() => (Colour::Bad, cause(&first.outcome)),
             _ => (Colour::Plain(0), "not observed".to_owned()),
         };
-        if let Some(previous) = bars.last_mut() {
-            previous.to = first.start;
-        }
         let at = phases.ms(first.start) / 1e3;
         let why = if is_lost(first) {
             LOST.to_owned()
         } else {
             first.why()
         };
-        bars.push(State {
+        let bar = State {
             from: first.start,
             to: phases.end.max(first.start),
             colour,
             label: printable(&label, LABEL),
             title: format!("{at:+.2} s, {} in a row: {why}", alike.len()),
-        });
+        };
+        bar.append_to(&mut bars);
     }
     bars
 }

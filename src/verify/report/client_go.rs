@@ -3,7 +3,7 @@
 use minijinja::context;
 use minijinja::value::{Serde, Value};
 
-use super::lanes::{Colour, Content, Lane, State};
+use super::lanes::{Colour, Lane, State};
 use crate::client_go::{Measured, advice, length, measure, rows};
 use crate::evidence::{Evidence, Phases};
 use crate::summary::seconds;
@@ -26,9 +26,9 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         for hit in [true, false] {
             let group = all.iter().filter(|one| one.figure.hit == hit);
             let worst = group.max_by(|a, b| a.figure.order(&b.figure));
-            lanes.extend(worst.map(|worst| Lane {
-                label: format!("client-go {kind} on {}", worst.figure.server),
-                content: Content::States(states(worst, words, evidence.run.phases)),
+            lanes.extend(worst.map(|worst| {
+                let label = format!("client-go {kind} on {}", worst.figure.server);
+                Lane::of_states(label, states(worst, words, evidence.run.phases))
             }));
         }
     }
@@ -79,6 +79,7 @@ pub(super) fn section(verdict: &Verdict) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::lanes::Content;
     use super::super::page::page;
     use super::*;
     use crate::client_go::Record;

@@ -12,7 +12,7 @@ use crate::Matrix;
 use crate::budget::ENDLESS;
 use crate::series::figures;
 use crate::summary::{headline, seconds};
-use crate::table::Table;
+use crate::table::{Table, distinct};
 use crate::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("compare.html");
@@ -52,12 +52,7 @@ pub struct Difference {
 /// Compares two runs.
 pub fn compare(runs: [&Verdict; 2]) -> Comparison {
     let measured = runs.map(figures);
-    let mut order: Vec<&str> = Vec::new();
-    for (what, _) in measured.iter().flatten() {
-        if !order.contains(&what.as_str()) {
-            order.push(what);
-        }
-    }
+    let order = distinct(measured.iter().flatten().map(|(what, _)| what.as_str()));
     let beside = |what: &str| Beside {
         what: what.to_owned(),
         ms: measured.each_ref().map(|run| {
@@ -81,7 +76,7 @@ pub fn compare(runs: [&Verdict; 2]) -> Comparison {
 /// Compares two named matrices, for example of clusters with different tuning, and returns the cells whose results
 /// differ.
 pub fn compare_matrices(matrices: [(&str, &Matrix); 2]) -> Comparison {
-    let came = matrices.map(|(_, matrix)| {
+    let results = matrices.map(|(_, matrix)| {
         let cells = matrix.cells.iter();
         cells
             .map(|cell| {
@@ -94,7 +89,7 @@ pub fn compare_matrices(matrices: [(&str, &Matrix); 2]) -> Comparison {
     Comparison {
         runs: matrices.map(|(name, matrix)| format!("{name}: {}", matrix.headline())),
         figures: Vec::new(),
-        differences: differing("", came.each_ref()),
+        differences: differing("", results.each_ref()),
     }
 }
 

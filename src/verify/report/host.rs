@@ -1,16 +1,13 @@
 //! The timeline's lane for the host's CPUs.
 
-use super::lanes::{Colour, Content, Lane, State};
+use super::lanes::{Colour, Lane, State};
 use crate::host::{HostSample, mean};
 
 /// Shows when the host was stalled. None for evidence without measurements of the host.
 pub(super) fn lane(samples: &[HostSample]) -> Option<Lane> {
     let periods = samples.chunk_by(|one, next| one.is_stalled() == next.is_stalled());
     let states: Vec<_> = periods.filter_map(state).collect();
-    (!states.is_empty()).then(|| Lane {
-        label: "this host's CPUs".to_owned(),
-        content: Content::States(states),
-    })
+    (!states.is_empty()).then(|| Lane::of_states("this host's CPUs".to_owned(), states))
 }
 
 fn state(period: &[HostSample]) -> Option<State> {

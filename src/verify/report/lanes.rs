@@ -15,6 +15,20 @@ pub(super) struct Lane {
     pub(super) content: Content,
 }
 
+impl Lane {
+    pub(super) fn of_states(label: String, states: Vec<State>) -> Self {
+        let content = Content::States(states);
+        Self { label, content }
+    }
+
+    pub(super) fn samples(&self) -> Option<&[Sample]> {
+        match &self.content {
+            Content::Samples(samples) => Some(samples),
+            Content::States(_) => None,
+        }
+    }
+}
+
 pub(super) enum Content {
     /// One mark for each sample.
     Samples(Vec<Sample>),
@@ -34,6 +48,16 @@ pub(super) struct State {
     pub(super) title: String,
 }
 
+impl State {
+    /// Adds this state to a lane, where it ends the one before it.
+    pub(super) fn append_to(self, states: &mut Vec<Self>) {
+        if let Some(last) = states.last_mut() {
+            last.to = self.from;
+        }
+        states.push(self);
+    }
+}
+
 /// The colour of a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Colour {
@@ -47,7 +71,7 @@ pub(super) enum Colour {
 /// Returns the lanes: the user's checks and workloads, probes, load balancer, etcd, leases, nodes, domains, pods and
 /// the host.
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
-    let mut lanes = Vec::from_iter(super::checks::lanes(evidence));
+    let mut lanes = super::checks::lanes(evidence);
     lanes.extend(super::workloads::lanes(evidence));
     let all = evidence.all_samples();
     lanes.extend(Probe::ALL.map(|probe| samples(evidence, &all, probe)));
@@ -128,29 +152,23 @@ fn observed(evidence: &Evidence) -> Vec<Lane> {
         let Some((topic, colour, label)) = change(evidence, &event.what) else {
             continue;
         };
-        let states = lanes.entry(topic).or_default();
-        if let Some(last) = states.last_mut() {
-            last.to = event.at;
-        }
         let at = evidence.run.phases.ms(event.at) / 1e3;
         let blur = match event.blur_ms {
             0 => String::new(),
             ms => format!(" (at most {ms} ms earlier)"),
         };
-        states.push(State {
+        let state = State {
             from: event.at,
             to: end.max(event.at),
             colour,
             label,
             title: format!("{at:+.2} s{blur}: {}", event.what),
-        });
+        };
+        state.append_to(lanes.entry(topic).or_default());
     }
     // etcd's members are shown only if they changed.
     lanes.retain(|topic, states| *topic != Topic::Voters || states.len() > 1);
-    let lane = |(topic, states): (Topic<'_>, _)| Lane {
-        label: topic.label(),
-        content: Content::States(states),
-    };
+    let lane = |(topic, states): (Topic<'_>, _)| Lane::of_states(topic.label(), states);
     lanes.into_iter().map(lane).collect()
 }
 
@@ -229,10 +247,7 @@ fn pods(evidence: &Evidence) -> Option<Lane> {
             .values()
             .filter(|state| **state == PodState::Ready)
             .count();
-        if let Some(last) = states.last_mut() {
-            last.to = event.at;
-        }
-        states.push(State {
+        let state = State {
             from: event.at,
             to: evidence.run.phases.end.max(event.at),
             colour: if ready >= wanted {
@@ -242,11 +257,9 @@ fn pods(evidence: &Evidence) -> Option<Lane> {
             },
             label: format!("{ready} of {wanted}"),
             title: event.what.to_string(),
-        });
+        };
+        state.append_to(&mut states);
     }
     states.retain(|state| state.from < state.to);
-    Some(Lane {
-        label: "test pods Ready".to_owned(),
-        content: Content::States(states),
-    })
+    Some(Lane::of_states("test pods Ready".to_owned(), states))
 }

@@ -10,7 +10,7 @@ use minijinja::{Environment, context};
 use super::calls;
 use super::impact::impact;
 use super::junit::junit;
-use super::lanes::{Content, Lane, lanes};
+use super::lanes::{Lane, lanes};
 use super::spread::{Spread, spreads};
 use super::svg::draw;
 use crate::clock::{Moment, millis};
@@ -133,8 +133,7 @@ pub(crate) fn fill_in(template: &str, words: Value) -> Result<String, minijinja:
 
 /// The labels of the probes' lanes.
 fn clients(lanes: &[Lane]) -> Vec<String> {
-    let asking = |lane: &&Lane| matches!(lane.content, Content::Samples(_));
-    let lanes = lanes.iter().filter(asking);
+    let lanes = lanes.iter().filter(|lane| lane.samples().is_some());
     lanes.map(|lane| lane.label.clone()).collect()
 }
 
@@ -188,9 +187,7 @@ fn command(verdict: &Verdict) -> Option<&str> {
 fn bad(lanes: &[Lane], origin: Moment, servers: &BTreeMap<usize, &str>) -> (Vec<Value>, usize) {
     let (mut listed, mut all) = (Vec::new(), 0);
     for lane in lanes {
-        let Content::Samples(samples) = &lane.content else {
-            continue;
-        };
+        let samples = lane.samples().unwrap_or_default();
         let bad = samples.iter().filter(|sample| sample.bad());
         all += bad.clone().count();
         listed.extend(bad.take(LISTED).map(|sample| {

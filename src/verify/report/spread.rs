@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::lanes::{Content, Lane};
+use super::lanes::Lane;
 use crate::clock::millis;
 use crate::evidence::RunRecord;
 use crate::outage::{Window, latency};
@@ -41,15 +41,13 @@ pub(super) fn spreads(lanes: &[Lane], run: &RunRecord) -> Vec<(String, [Option<S
     let Some(parts) = parts(run) else {
         return Vec::new();
     };
-    let drawn = lanes.iter().filter_map(|lane| match &lane.content {
-        Content::Samples(samples) if !samples.is_empty() => Some((
-            lane.label.clone(),
-            parts.map(|part| {
-                let own = samples.iter().filter(|one| part.contains(one.start));
-                spread(&own.collect::<Vec<_>>())
-            }),
-        )),
-        Content::Samples(_) | Content::States(_) => None,
+    let drawn = lanes.iter().filter_map(|lane| {
+        let samples = lane.samples().filter(|samples| !samples.is_empty())?;
+        let spreads = parts.map(|part| {
+            let own = samples.iter().filter(|one| part.contains(one.start));
+            spread(&own.collect::<Vec<_>>())
+        });
+        Some((lane.label.clone(), spreads))
     });
     drawn.collect()
 }

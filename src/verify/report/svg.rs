@@ -96,8 +96,7 @@ impl Drawing {
     fn x(&self, moment: Moment) -> f64 {
         let share =
             moment.since(self.window.from).as_secs_f64() / self.window.length().as_secs_f64();
-        let x = LEFT + share.clamp(0.0, 1.0) * (RIGHT - LEFT);
-        (x * 10.0).round() / 10.0
+        round(LEFT + share.clamp(0.0, 1.0) * (RIGHT - LEFT))
     }
 
     /// Draws the legend with paths, because the page's script moves every rectangle when it zooms.
@@ -205,8 +204,10 @@ impl Drawing {
     /// Draws the samples in one group for each API server.
     fn samples(&mut self, samples: &[Sample], top: f64) {
         let servers: BTreeSet<_> = samples.iter().map(|sample| sample.server).collect();
+        let Window { from, to } = self.window;
+        let visible = samples.iter().filter(|it| it.end >= from && it.start < to);
         for server in servers {
-            let own = samples.iter().filter(|sample| sample.server == server);
+            let own = visible.clone().filter(|sample| sample.server == server);
             let which = server.map(|place| format!(" data-server=\"{place}\""));
             let _ = writeln!(self.text, "<g{}>", which.unwrap_or_default());
             self.good(own.clone().filter(|sample| !sample.bad()), top);
@@ -221,9 +222,6 @@ impl Drawing {
         let mut path = String::new();
         let mut last = (f64::NAN, 0.0);
         for sample in samples {
-            if sample.end < self.window.from || sample.start >= self.window.to {
-                continue;
-            }
             let decades = (sample.latency().as_secs_f64() * 1e3).max(1.0).log10() / 3.0;
             let height = round(3.0 + decades.min(1.0) * (TALL - 5.0));
             let x = half(self.x(sample.start));
@@ -267,9 +265,6 @@ impl Drawing {
     fn bad<'a>(&mut self, samples: impl Iterator<Item = &'a Sample>, top: f64) {
         let mut before = None;
         for sample in samples {
-            if sample.end < self.window.from || sample.start >= self.window.to {
-                continue;
-            }
             let x = self.x(sample.start);
             let class = if sample.slow() { "slow" } else { "bad" };
             // Skip marks that would overlap: a ten-minute outage has tens of thousands, too many for a browser.

@@ -4,7 +4,7 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use regent_model::text::printable;
 
-use super::lanes::{Colour, Content, Lane, State};
+use super::lanes::{Colour, Lane, State};
 use super::page::fill_in;
 use crate::clock::Moment;
 use crate::evidence::{Evidence, Phases};
@@ -122,10 +122,8 @@ impl Axis {
                 period.to_ms / 1e3
             ),
         });
-        Lane {
-            label: printable(&format!("{kind} {name}"), LABEL),
-            content: Content::States(states.collect()),
-        }
+        let label = printable(&format!("{kind} {name}"), LABEL);
+        Lane::of_states(label, states.collect())
     }
 }
 

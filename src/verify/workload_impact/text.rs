@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use regent_model::event::abridged;
 use regent_model::text::printable;
 
 use super::findings::{
@@ -30,38 +31,34 @@ pub(crate) struct Row {
 impl WorkloadImpact {
     /// Returns every finding, grouped by kind.
     pub(crate) fn rows(&self) -> Vec<Row> {
-        let row = |kind, name: &String, system, at_ms, what| Row {
-            kind,
-            name: name.clone(),
-            system,
-            at_ms,
-            what,
-        };
         let mut rows = Vec::new();
+        let mut add = |kind, name: &String, system, at_ms, what| {
+            rows.push(Row {
+                kind,
+                name: name.clone(),
+                system,
+                at_ms,
+                what,
+            });
+        };
         for it in &self.services {
             let at = it.outages.first().or(it.degraded.first());
             let at = at.map(|period| period.from_ms);
-            rows.push(row("Service", &it.name, it.system, at, it.words()));
+            add("Service", &it.name, it.system, at, it.words());
         }
         for it in &self.volumes {
             let at = Some(it.period.from_ms);
-            rows.push(row("stuck", &it.pod, it.system, at, it.words()));
+            add("stuck", &it.pod, it.system, at, it.words());
         }
         for it in &self.leases {
             let at = it.unheld.first().map(|period| period.from_ms);
-            rows.push(row("Lease", &it.name, it.system, at, it.words()));
+            add("Lease", &it.name, it.system, at, it.words());
         }
         for it in &self.moves {
-            rows.push(row("moved", &it.pod, it.system, Some(it.at_ms), it.words()));
+            add("moved", &it.pod, it.system, Some(it.at_ms), it.words());
         }
         for it in &self.restarts {
-            rows.push(row(
-                "restart",
-                &it.pod,
-                it.system,
-                Some(it.at_ms),
-                it.words(),
-            ));
+            add("restart", &it.pod, it.system, Some(it.at_ms), it.words());
         }
         rows
     }
@@ -83,11 +80,9 @@ impl WorkloadImpact {
                 seconds(gaps)
             ));
         }
-        if let Some((first, others)) = self.never_reachable.split_first() {
-            let others = and_more(others.len());
-            notes.push(format!(
-                "Service {first}{others} never had a reachable endpoint"
-            ));
+        if !self.never_reachable.is_empty() {
+            let names = abridged(&self.never_reachable, 1);
+            notes.push(format!("Service {names} never had a reachable endpoint"));
         }
         notes
     }
@@ -236,16 +231,11 @@ impl StuckVolume {
     fn words(&self) -> String {
         let (node, time) = (&self.node, seconds(self.stuck_ms));
         let claim = self.claim.as_deref().unwrap_or_default();
-        let end = if self.ended { "" } else { " and at the end" };
+        let end = at_the_end(self.ended);
+        let pending = format!("Pending for {time}{end}: the volume of claim {claim}");
         match self.cause {
-            StuckCause::NodeAffinity => {
-                format!("Pending for {time}{end}: the volume of claim {claim} is bound to {node}")
-            }
-            StuckCause::Attached => {
-                format!(
-                    "Pending for {time}{end}: the volume of claim {claim} is attached to {node}"
-                )
-            }
+            StuckCause::NodeAffinity => format!("{pending} is bound to {node}"),
+            StuckCause::Attached => format!("{pending} is attached to {node}"),
             StuckCause::Terminating => {
                 format!("terminating on {node} for {time}{end}: its StatefulSet cannot replace it")
             }
@@ -266,11 +256,7 @@ impl LeaseImpact {
         }
         parts.push(format!("not renewed for {}", seconds(self.renewal_gap_ms)));
         if !self.unheld.is_empty() {
-            let end = if self.held_at_end {
-                ""
-            } else {
-                " and at the end"
-            };
+            let end = at_the_end(self.held_at_end);
             parts.push(format!("unheld for {}{end}", seconds(self.unheld_ms)));
         }
         parts.join(", ")
@@ -323,9 +309,6 @@ fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn and_more(count: usize) -> String {
-    match count {
-        0 => String::new(),
-        count => format!(" and {count} more"),
-    }
+fn at_the_end(has_ended: bool) -> &'static str {
+    if has_ended { "" } else { " and at the end" }
 }
