@@ -12,8 +12,9 @@ use regent_load::Load;
 use regent_model::config::{Budgets, Limit};
 
 pub(crate) use self::support::{
-    Scratch, assert_passes, assert_ruling, changed, domain, exited, fail_requests, judged, node,
-    observed, passes_in_shell, pod_requests, requests, seen_grade, time_out,
+    Scratch, assert_contains, assert_passes, assert_ruling, cell_with, changed, domain, exited,
+    fail_requests, judged, matrix_of, node, observed, passes_in_shell, pod_requests, requests,
+    seeded, seen_grade, time_out,
 };
 use super::budget::limits;
 use super::clock::Moment;

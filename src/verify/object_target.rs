@@ -131,6 +131,7 @@ fn is_object_name(text: &str) -> bool {
 mod tests {
     use proptest::prelude::*;
 
+    use crate::fixture::seeded;
     use crate::{Scenario, Target};
 
     #[test]
@@ -192,10 +193,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::with_cases(2000)
-        })]
+        #![proptest_config(seeded(ProptestConfig::with_cases(2000)))]
 
         #[test]
         fn an_accepted_target_reads_back(rest in "(a|b1|/|=|!|,| in | notin |\\(|\\)|>| |é|\\|){0,7}") {

@@ -215,7 +215,7 @@ fn interval(percentile: Percentile) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::evidence;
+    use crate::fixture::{assert_contains, evidence};
     use crate::{Probe, judge};
 
     /// A run with this write outage.
@@ -247,7 +247,7 @@ mod tests {
             text.contains("too few runs for a confidence interval") && !text.contains('?'),
             "{text}"
         );
-        assert!(text.contains(line), "{text}");
+        assert_contains(&text, line);
         let head = text.lines().nth(2).unwrap();
         assert!(head.ends_with("P50       max"), "{head}");
     }

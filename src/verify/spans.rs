@@ -84,12 +84,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fixture::seeded;
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(seeded(ProptestConfig::default()))]
 
         #[test]
         fn spans_behave_like_sets_of_moments(

@@ -101,6 +101,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fixture::seeded;
 
     /// A member's metrics. Most of its fsyncs take up to `fsync` seconds.
     fn metrics(fsync: &str) -> String {
@@ -139,7 +140,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(seeded(ProptestConfig::default()))]
         #[test]
         fn a_median_is_a_bucket_or_nothing(bound in "NaN|-?inf|[-0-9e.\"} ]{0,8}") {
             let found = quantile(&metrics(&bound), FSYNC, 0.5).map(|time| time.as_secs_f64());

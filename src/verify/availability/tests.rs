@@ -53,12 +53,15 @@ fn good() -> Seen {
     }
 }
 
-/// Returns the subject and text of each finding that is not fine.
-fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
+fn examined(change: impl FnOnce(&mut Seen)) -> Vec<Finding> {
     let mut cluster = good();
     change(&mut cluster);
-    let findings = examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap());
-    let wrong = findings
+    examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap())
+}
+
+/// Returns the subject and text of each finding that is not fine.
+fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
+    let wrong = examined(change)
         .into_iter()
         .filter_map(|finding| match finding.state {
             State::Fine { .. } => None,
@@ -167,11 +170,7 @@ fn each_defect_is_named_with_what_it_means() {
 /// A member whose node was removed has no pod, but still counts for etcd's quorum.
 #[test]
 fn an_unchecked_member_list_is_reported() {
-    let cluster = Seen {
-        left: None,
-        ..good()
-    };
-    let findings = examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap());
+    let findings = examined(|cluster| cluster.left = None);
     let etcd = findings.iter().find(|finding| finding.subject == "etcd");
     assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not checked")));
 }

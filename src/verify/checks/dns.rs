@@ -137,6 +137,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fixture::seeded;
 
     #[test]
     fn the_search_path_is_that_of_a_pod() {
@@ -154,10 +155,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        })]
+        #![proptest_config(seeded(ProptestConfig::default()))]
 
         #[test]
         fn an_answer_has_no_more_addresses_than_it_declares(

@@ -60,6 +60,14 @@ pub(crate) fn add(
     }
 }
 
+/// The definition of the first check.
+pub(crate) fn definition(evidence: &mut Evidence) -> &mut Definition {
+    match &mut evidence.optional.checks[0] {
+        Line::Check(definition) => definition,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// The outcomes of a check that fails with `cause` in these milliseconds from the fault.
 pub(crate) fn failing(
     period: std::ops::Range<i64>,

@@ -14,7 +14,7 @@ use self::servers::{Cluster, web};
 use super::*;
 use crate::clock::Moment;
 use crate::evidence::Phases;
-use crate::fixture::Scratch;
+use crate::fixture::{Scratch, assert_contains};
 use crate::observation::Occurrence;
 
 /// Parses the items of `checks`.
@@ -161,7 +161,7 @@ async fn a_node_that_forbids_forwarding_is_no_outage() {
     let lines = running.into_lines();
     assert!(attempts(&lines, "db").iter().all(|it| !it.is_observed()));
     let last = format!("{:?}", lines.last());
-    assert!(last.contains("AllowTcpForwarding"), "{last}");
+    assert_contains(&last, "AllowTcpForwarding");
 }
 
 #[tokio::test]
@@ -177,10 +177,7 @@ async fn a_ledger_finds_a_loss_among_older_records() {
     pause(300).await;
     let (_, reasons) = finish(running, &cluster, fault).await;
     assert_eq!(reasons.len(), 1, "{reasons:?}");
-    assert!(
-        reasons[0].contains("acknowledged records lost"),
-        "{reasons:?}"
-    );
+    assert_contains(&reasons[0], "acknowledged records lost");
 }
 
 #[tokio::test]
@@ -191,7 +188,7 @@ async fn a_ledger_whose_commands_do_not_fit_is_not_ready() {
     let limit = Duration::from_secs(4);
     assert!(!running.await_ready(limit, &Events::none()).await);
     let last = format!("{:?}", running.into_lines().last());
-    assert!(last.contains("`list` does not print the record"), "{last}");
+    assert_contains(&last, "`list` does not print the record");
 }
 
 #[tokio::test]
@@ -251,6 +248,6 @@ fn an_unusable_program_is_refused_before_the_run() {
         let item = format!("- {{name: a, budget: 2s, exec: [{program}]}}");
         let unusable = checks(&item, &directory).unwrap_err();
         assert_eq!(unusable.key, "checks[0].exec");
-        assert!(unusable.message.contains(expected), "{unusable:?}");
+        assert_contains(&unusable.message, expected);
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fixture::evidence;
+    use crate::fixture::{evidence, seeded};
     use crate::history::Fate;
 
     fn servers() -> Vec<NodeName> {
@@ -195,10 +195,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::with_cases(50)
-        })]
+        #![proptest_config(seeded(ProptestConfig::with_cases(50)))]
 
         #[test]
         fn any_log_gives_events_in_time_order(

@@ -5,15 +5,15 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use super::*;
-use crate::Delivery;
 use crate::evidence::EvidenceError;
 use crate::fixture::{
-    FAULT, HEAL, Scratch, assert_passes, assert_ruling, domain, evidence, exited, judged, node,
-    observed, pod_requests, requests, time_out,
+    FAULT, HEAL, Scratch, assert_contains, assert_passes, assert_ruling, domain, evidence, exited,
+    judged, node, observed, pod_requests, requests, time_out,
 };
 use crate::history::Fate;
 use crate::observation::Occurrence;
 use crate::sample::Outcome;
+use crate::{Delivery, Grade, Seen};
 
 mod checks;
 mod client_go;
@@ -51,6 +51,14 @@ pub(super) fn is_void_with(reason: &str, spoil: impl FnOnce(&mut Evidence)) {
     assert_ruling(&sabotaged(spoil), Ruling::Void, reason);
 }
 
+/// The grade that a matrix gives a run.
+fn grade(verdict: &Verdict) -> Grade {
+    match Seen::of(verdict) {
+        Seen::Grade { grade, .. } => grade,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// Evidence in another format must not be judged by this version's rules.
 #[test]
 fn evidence_of_another_format_is_refused() {
@@ -60,10 +68,7 @@ fn evidence_of_another_format_is_refused() {
     let text = std::fs::read_to_string(&run).unwrap();
     std::fs::write(&run, text.replace("regent/run/v5", "regent/run/v4")).unwrap();
     let refused = crate::evaluate(directory).unwrap_err().to_string();
-    assert!(
-        refused.contains("has the format `regent/run/v4`"),
-        "{refused}"
-    );
+    assert_contains(&refused, "has the format `regent/run/v4`");
 }
 
 /// The period of these milliseconds after a moment.

@@ -2,7 +2,8 @@ use super::sabotage::{after, fails_with, is_void_with};
 use super::*;
 use crate::evidence::Workload;
 use crate::fixture::{
-    FAULT, HEAL, Scratch, assert_passes, assert_ruling, evidence, fail_requests, judged, requests,
+    FAULT, HEAL, Scratch, assert_contains, assert_passes, assert_ruling, evidence, fail_requests,
+    judged, requests,
 };
 use crate::observation::{Observation, Occurrence, PodState};
 use crate::sample::Outcome;
@@ -278,10 +279,7 @@ fn damaged_evidence_is_named() {
     evidence().write(path).unwrap();
     std::fs::write(path.join("events.jsonl"), "{}\n").unwrap();
     let error = crate::evaluate(path).unwrap_err().to_string();
-    assert!(
-        error.contains("events.jsonl does not belong to run.json"),
-        "{error}"
-    );
+    assert_contains(&error, "events.jsonl does not belong to run.json");
     // Malformed content is detected even if its hash was updated.
     let run = std::fs::read_to_string(path.join("run.json")).unwrap();
     let mut run: serde_json::Value = serde_json::from_str(&run).unwrap();

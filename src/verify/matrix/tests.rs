@@ -3,7 +3,7 @@ use std::time::Duration;
 use regent_model::config::{self, Machine};
 
 use super::*;
-use crate::fixture::{Scratch, evidence, seen_grade};
+use crate::fixture::{Scratch, assert_contains, cell_with, evidence, matrix_of, seen_grade};
 use crate::judge::judge;
 use crate::report::tests::snapshot;
 use crate::sample::Probe;
@@ -105,7 +105,7 @@ fn a_fault_has_a_cell_for_each_length_and_amount() {
     assert_eq!(all.axes().0, names);
     for twice in [row("pause", "5000ms"), row("packet-loss  20%", "30s")] {
         let error = matrix(&(rows.concat() + &twice)).unwrap_err();
-        assert!(error.contains("of m2 is listed twice"), "{error}");
+        assert_contains(&error, "of m2 is listed twice");
     }
 }
 
@@ -124,63 +124,38 @@ fn a_fault_has_a_cell_for_each_command_that_it_strikes() {
     let command = all.cells[1].during.as_deref();
     assert_eq!(command, Some("regent etcd  defrag | tail"));
     let row = r"| `pause (5s) during regent etcd defrag \| tail` | `m2` | not run |";
-    assert!(all.markdown().contains(row), "{}", all.markdown());
+    assert_contains(&all.markdown(), row);
     let junit = report::of_matrix(&all).unwrap();
-    assert!(junit.contains(during), "{junit}");
+    assert_contains(&junit, during);
     let error = matrix(&(rows + &defrag)).unwrap_err();
-    assert!(
-        error.contains(&format!("{during} is listed twice")),
-        "{error}"
-    );
+    assert_contains(&error, &format!("{during} is listed twice"));
 }
 
 #[test]
 fn errors_name_the_file_and_the_cause() {
-    for (text, word) in [
-        (
-            "- {faults: [fire], targets: [w1], expect: survives}",
-            "unknown fault `fire`: expected power-cut",
-        ),
-        (
-            "- {faults: [kill], targets: [w1], expect: well}",
-            "unknown expectation `well`",
-        ),
-        (
-            "- {faults: [kill], targets: [w1], expect: breaks}",
-            "`breaks` cannot be expected",
-        ),
-        (
-            "- {faults: [kill], target: [w1], expect: survives}",
-            "target",
-        ),
-        (
-            "- {faults: [pause], targets: [any-worker], expect: returns, hold: 5h}",
-            "`hold: 5h`: a fault can be held for four hours",
-        ),
-        ("[]", "the matrix is empty"),
-        (
-            "- {faults: [], targets: [w1], expect: survives}",
-            "the matrix is empty",
-        ),
-        (
-            "- {faults: [kill], targets: [w1], expect: survives, during: ' '}",
-            "`during` must be a command",
-        ),
-    ] {
+    let refused = |text: &str, cause| {
         let error = matrix(text).unwrap_err();
-        assert!(error.contains(word) && error.contains("m.yaml"), "{error}");
+        assert_contains(&error, cause);
+        assert_contains(&error, "m.yaml");
+    };
+    refused("[]", "the matrix is empty");
+    let row = "- {faults: [kill], targets: [w1], expect: survives}";
+    for (right, wrong, cause) in [
+        ("kill", "fire", "unknown fault `fire`: expected power-cut"),
+        ("survives", "well", "unknown expectation `well`"),
+        ("survives", "breaks", "`breaks` cannot be expected"),
+        ("targets", "target", "target"),
+        ("kill", "", "the matrix is empty"),
+        ("}", ", during: ' '}", "`during` must be a command"),
+    ] {
+        refused(&row.replace(right, wrong), cause);
     }
+    let long = "- {faults: [pause], targets: [any-worker], expect: returns, hold: 5h}";
+    refused(long, "`hold: 5h`: a fault can be held for four hours");
 }
 
 #[test]
 fn a_cell_is_as_expected_better_or_worse() {
-    let cell = |expect: &str, grade: &str| {
-        let row = format!("- {{faults: [kill], targets: [etcd-leader], expect: {expect}}}");
-        Cell {
-            seen: Some(seen_grade(grade)),
-            ..matrix(&row).unwrap().cells.remove(0)
-        }
-    };
     for (expect, grade, fine, word) in [
         ("survives", "survives", true, "survives"),
         (
@@ -195,7 +170,8 @@ fn a_cell_is_as_expected_better_or_worse() {
         ("returns", "3s", true, "back after 3.0 s"),
         ("returns", "breaks", false, "breaks, WORSE than returns"),
     ] {
-        let cell = cell(expect, grade);
+        let mut cell = cell_with(&format!("expect: {expect}"));
+        cell.seen = Some(seen_grade(grade));
         assert_eq!((cell.is_fine(), &*cell.word()), (fine, word));
     }
 }
@@ -293,11 +269,7 @@ fn a_cell_names_the_worst_service_as_text() {
     matrix.cells[0].note(&crate::judge(&evidence), std::time::Duration::ZERO);
     let expected =
         r"| survives; Service default/\<b\>\|\[a\](b) had no reachable endpoint for 40.00 s |";
-    assert!(
-        matrix.markdown().contains(expected),
-        "{}",
-        matrix.markdown()
-    );
+    assert_contains(&matrix.markdown(), expected);
     let html = super::page::page(&matrix).unwrap();
     assert!(html.contains("&lt;b&gt;") && !html.contains("<b>"));
 }
@@ -361,16 +333,15 @@ fn a_matrix_of_a_newer_format_is_not_resumed() {
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("matrix/v1", "matrix/v2")).unwrap();
     let error = regent_model::event::chain(&Matrix::begun(directory).unwrap_err());
-    assert!(error.contains("regent/matrix/v2"), "{error}");
+    assert_contains(&error, "regent/matrix/v2");
 }
 
 #[test]
 fn the_restart_has_one_name_for_users_and_its_released_name_in_files() {
     let read = |name| {
-        matrix(&format!(
-            "- {{faults: [{name}], targets: [lb1], expect: survives}}"
+        matrix_of(&format!(
+            "faults: [{name}], targets: [lb1], expect: survives"
         ))
-        .unwrap()
     };
     let named = read("restart-load-balancer");
     assert_eq!(named, read("restart"));
@@ -394,7 +365,7 @@ fn values_are_read_as_in_cluster_yaml() {
     };
     assert_eq!(read(typed), read(released));
     let error = row("faults: [pause], expect: returns, hold: 30").unwrap_err();
-    assert!(error.contains("write `30s`"), "{error}");
+    assert_contains(&error, "write `30s`");
 }
 
 #[test]
@@ -414,6 +385,6 @@ fn a_pasted_matrix_is_read_or_its_mistake_is_named() {
         (format!("{row}---\n{row}"), "more than one document"),
     ] {
         let error = matrix(&text).unwrap_err();
-        assert!(error.contains(cause), "{error}");
+        assert_contains(&error, cause);
     }
 }

@@ -9,10 +9,8 @@ use regent_testing::skipped;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::page::page;
-use super::tests::snapshot;
+use super::tests::{html, snapshot};
 use crate::fixture::evidence;
-use crate::judge::judge;
 
 /// DevTools uses descriptors 3 and 4. The browser runs at low priority, because other tests measure time, and is killed
 /// if it hangs.
@@ -60,9 +58,7 @@ impl Browser {
             return None;
         }
         let files = tempfile::tempdir().unwrap();
-        let evidence = evidence();
-        let html = page(&evidence, &judge(&evidence)).unwrap();
-        fs::write(files.path().join("report.html"), html).unwrap();
+        fs::write(files.path().join("report.html"), html(&evidence())).unwrap();
         let mut process = Command::new("sh")
             .args(["-c", START, "sh", "--headless", "--no-sandbox"])
             .args(["--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"])

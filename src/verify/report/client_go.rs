@@ -80,11 +80,10 @@ pub(super) fn section(verdict: &Verdict) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::super::lanes::Content;
-    use super::super::page::page;
+    use super::super::tests::html;
     use super::*;
     use crate::client_go::Record;
     use crate::client_go::fixture::{ELECTED, RECONNECTED, with_client_go};
-    use crate::judge;
 
     #[test]
     fn the_timeline_and_the_table_show_the_lost_controller() {
@@ -98,7 +97,7 @@ mod tests {
         };
         let ends: Vec<_> = lanes(&evidence).iter().map(bad).collect();
         assert_eq!(ends, [Some(RECONNECTED), None, Some(ELECTED), None]);
-        let page = page(&evidence, &judge(&evidence)).unwrap();
+        let page = html(&evidence);
         for text in [
             "client-go informer on m2",
             "no leader for 16.00 s",
@@ -116,7 +115,7 @@ mod tests {
         let mut evidence = with_client_go();
         let why = "denied: <script>x".to_owned();
         evidence.optional.client_go = vec![Record::Unavailable { why }];
-        let page = page(&evidence, &judge(&evidence)).unwrap();
+        let page = html(&evidence);
         assert!(page.contains("denied: &lt;script&gt;x") && !page.contains("What controllers saw"));
     }
 }

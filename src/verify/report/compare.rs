@@ -183,7 +183,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::fixture::{evidence, seen_grade};
+    use crate::fixture::{assert_contains, evidence, matrix_of, seen_grade};
     use crate::{Probe, Scenario, judge};
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
             "  fault: etcd leader m2 lost power → m1 was killed\n",
             "  version of m9:etcd: – → <3.7>\n",
         ] {
-            assert!(text.contains(line), "{line} in {text}");
+            assert_contains(&text, line);
         }
         let page = other.page().unwrap();
         assert!(
@@ -230,13 +230,12 @@ mod tests {
         });
         let text = compare([&usual, &short]).text();
         let line = "  fault: etcd leader m2 lost power → etcd leader m2 lost power (12s)\n";
-        assert!(text.contains(line), "{text}");
+        assert_contains(&text, line);
     }
 
     #[test]
     fn two_matrices_differ_in_what_came_of_their_cells() {
-        let text = "- {faults: [kill, pause], targets: [m1], expect: 12s}";
-        let fast = Matrix::wanted(text, "m.yaml".into()).unwrap();
+        let fast = matrix_of("faults: [kill, pause], targets: [m1], expect: 12s");
         let mut stock = fast.clone();
         stock.cells[1].seen = Some(seen_grade("10s"));
         let text = compare_matrices([("fast", &fast), ("stock", &stock)]).text();

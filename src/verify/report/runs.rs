@@ -83,7 +83,7 @@ fn is_fine_or_open(cell: &Cell) -> bool {
 mod tests {
     use super::*;
     use crate::evidence::pretty;
-    use crate::fixture::{Scratch, evidence, seen_grade};
+    use crate::fixture::{Scratch, assert_contains, evidence, matrix_of, seen_grade};
     use crate::judge;
 
     #[test]
@@ -95,14 +95,13 @@ mod tests {
         std::fs::write(run.join("verdict.json"), verdict).unwrap();
         let page = runs(directory).unwrap();
         let link = "<a href=\"50%25%20of%20%2312%3F&#x2f;report.html\">50% of #12?</a>";
-        assert!(page.contains(link), "{page}");
+        assert_contains(&page, link);
     }
 
     #[test]
     fn a_matrix_that_went_worse_fails_before_its_end() {
         let directory = &Scratch::new();
-        let text = "- {faults: [kill, pause], targets: [m1], expect: survives}";
-        let mut matrix = Matrix::wanted(text, "m.yaml".into()).unwrap();
+        let mut matrix = matrix_of("faults: [kill, pause], targets: [m1], expect: survives");
         let at = directory.join("matrix");
         std::fs::create_dir(&at).unwrap();
         for (grade, class) in [("survives", "void"), ("3s", "fail")] {

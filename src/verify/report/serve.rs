@@ -100,16 +100,6 @@ mod tests {
     use super::*;
     use crate::fixture::Scratch;
 
-    fn get(directory: &Utf8Path, host: &str, path: &str) -> (u16, String) {
-        let request = Request::get(path).header(HOST, host).body(()).unwrap();
-        let response = answer(directory, &request);
-        let kind = &response.headers()[CONTENT_TYPE];
-        (
-            response.status().as_u16(),
-            kind.to_str().unwrap().to_owned(),
-        )
-    }
-
     #[test]
     fn only_what_is_below_the_directory_is_shown_and_only_here() {
         let root = &Scratch::new();
@@ -119,19 +109,21 @@ mod tests {
         std::fs::write(root.join("key"), "secret").unwrap();
         std::os::unix::fs::symlink("../key", directory.join("link")).unwrap();
 
-        let html = "text/html; charset=utf-8".to_owned();
-        let text = TEXT.to_owned();
-        for (host, path, expected) in [
-            ("localhost:8080", "/", (200, html.clone())),
-            ("127.0.0.1", "/run/the%20report.html", (200, html)),
-            ("localhost", "/run", (404, text.clone())),
-            ("localhost", "/run/none.html", (404, text.clone())),
-            ("localhost", "/../key", (404, text.clone())),
-            ("localhost", "/%2e%2e/key", (404, text.clone())),
-            ("localhost", "/link", (404, text.clone())),
-            ("example.com", "/", (403, text)),
+        let html = "text/html; charset=utf-8";
+        for (host, path, status, kind) in [
+            ("localhost:8080", "/", 200, html),
+            ("127.0.0.1", "/run/the%20report.html", 200, html),
+            ("localhost", "/run", 404, TEXT),
+            ("localhost", "/run/none.html", 404, TEXT),
+            ("localhost", "/../key", 404, TEXT),
+            ("localhost", "/%2e%2e/key", 404, TEXT),
+            ("localhost", "/link", 404, TEXT),
+            ("example.com", "/", 403, TEXT),
         ] {
-            assert_eq!(get(&directory, host, path), expected, "{host}{path}");
+            let request = Request::get(path).header(HOST, host).body(()).unwrap();
+            let response = answer(&directory, &request);
+            assert_eq!(response.status().as_u16(), status, "{host}{path}");
+            assert_eq!(response.headers()[CONTENT_TYPE], kind, "{host}{path}");
         }
     }
 }

@@ -7,7 +7,9 @@ use super::page::{page, write};
 use super::svg::draw;
 use crate::clock::Moment;
 use crate::evidence::{Evidence, FaultRecord, pretty};
-use crate::fixture::{FAULT, HEAL, Scratch, changed, evidence, exited, stall_host};
+use crate::fixture::{
+    FAULT, HEAL, Scratch, assert_contains, changed, evidence, exited, stall_host,
+};
 use crate::history::{Answer, Ask};
 use crate::in_cluster_probes::Dependency;
 use crate::judge::judge;
@@ -15,6 +17,7 @@ use crate::outage::Window;
 use crate::sample::{Outcome, Probe, Sample};
 use crate::scenario::{Fault, Scenario};
 use crate::summary::{brief, headline, summary};
+use crate::verdict::Verdict;
 
 pub(crate) fn snapshot(name: &str, text: &str) {
     let mut settings = insta::Settings::clone_current();
@@ -24,6 +27,10 @@ pub(crate) fn snapshot(name: &str, text: &str) {
     ));
     settings.set_prepend_module_to_snapshot(false);
     settings.bind(|| insta::assert_snapshot!(name, text));
+}
+
+pub(super) fn html(evidence: &Evidence) -> String {
+    page(evidence, &judge(evidence)).unwrap()
 }
 
 /// The good run, with a write outage over budget and a lost write.
@@ -43,8 +50,7 @@ fn void() -> Evidence {
 
 #[test]
 fn the_report_of_a_fixed_run() {
-    let evidence = evidence();
-    snapshot("report.html", &page(&evidence, &judge(&evidence)).unwrap());
+    snapshot("report.html", &html(&evidence()));
 }
 
 #[test]
@@ -89,7 +95,7 @@ fn with_cluster_text(sick: &str, logged: &str) -> Evidence {
 #[test]
 fn text_from_the_cluster_is_escaped_in_html() {
     let evidence = with_cluster_text("<script>alert(1)</script>", "<b>&");
-    let html = page(&evidence, &judge(&evidence)).unwrap();
+    let html = html(&evidence);
     assert!(!html.contains("<script>alert") && !html.contains("<b>"));
     assert!(html.contains("&lt;b&gt;&amp;"));
 }
@@ -100,16 +106,12 @@ fn a_command_on_a_busy_machine_is_described_as_such() {
     let mut evidence = evidence();
     evidence.run.load.rate_hz = 5;
     evidence.run.operation = Some(exited("regent up", 0, ""));
-    let html = page(&evidence, &judge(&evidence)).unwrap();
-    for expected in [
-        "Around the longest gap",
-        "Seconds from the start of the command",
-        "4 requests per second to each",
-        "took over 1 s in the worst 30 s of the command",
-        "Outage: the longest time without a good response",
-    ] {
-        assert!(html.contains(expected), "{expected}");
-    }
+    let html = html(&evidence);
+    assert_contains(&html, "Around the longest gap");
+    assert_contains(&html, "Seconds from the start of the command");
+    assert_contains(&html, "4 requests per second to each");
+    assert_contains(&html, "took over 1 s in the worst 30 s of the command");
+    assert_contains(&html, "Outage: the longest time without a good response");
 }
 
 #[test]
@@ -121,10 +123,10 @@ fn a_script_stands_below_the_heading() {
     evidence.run.operation = Some(exited(script, 0, ""));
     let verdict = judge(&evidence);
     let heading = headline(&verdict);
-    assert!(heading.contains(" `regent replace m1 …`: "), "{heading}");
+    assert_contains(&heading, " `regent replace m1 …`: ");
     assert_eq!(heading.lines().count(), 1, "{heading}");
     let html = page(&evidence, &verdict).unwrap();
-    assert!(html.contains(&format!("<pre>{script}</pre>")), "{html}");
+    assert_contains(&html, &format!("<pre>{script}</pre>"));
 }
 
 /// The drawing and the list give an event the same time.
@@ -133,13 +135,13 @@ fn without_a_fault_time_begins_with_the_load() {
     let mut evidence = evidence();
     let phases = &mut evidence.run.phases;
     (phases.load, phases.fault, phases.heal) = (FAULT, None, None);
-    let html = page(&evidence, &judge(&evidence)).unwrap();
+    let html = html(&evidence);
     for expected in [
         "Seconds from the start of the load",
         "<title>+1.40 s (at most 500 ms earlier): m3 is the leader in term 5</title>",
         "<td>+1.400",
     ] {
-        assert!(html.contains(expected), "{expected}");
+        assert_contains(&html, expected);
     }
 }
 
@@ -148,7 +150,7 @@ fn an_axis_has_a_plain_zero() {
     let from = Moment(FAULT.0 - 1_000_000);
     let to = from.after(Duration::from_secs(40));
     let drawn = draw(&[], &evidence().run, Window { from, to });
-    assert!(drawn.contains(">0 s<"), "{drawn}");
+    assert_contains(&drawn, ">0 s<");
 }
 
 /// A browser cannot show a mark and a row for each sample of a 30-minute outage.
@@ -201,14 +203,13 @@ fn a_contradiction_is_drawn() {
     let head = format!("Calls are not linearizable on register {name}");
     assert!(html.contains(&head) && html.contains("class=\"down\""));
     for call in calls {
-        assert!(html.contains(&format!("<li>{call}</li>")), "{call}");
+        assert_contains(&html, &format!("<li>{call}</li>"));
     }
 }
 
 #[test]
 fn the_report_needs_nothing_else() {
-    let evidence = evidence();
-    let html = page(&evidence, &judge(&evidence)).unwrap();
+    let html = html(&evidence());
     for reference in ["src=", "href=", "url(", "@import", "import(", "fetch("] {
         assert!(!html.contains(reference), "{reference}");
     }
@@ -240,26 +241,29 @@ fn measurements_of_two_nodes_name_both() {
         "{text}"
     );
     let html = page(&evidence, &verdict).unwrap();
-    assert!(html.contains("<td>17 % on w2</tr>"), "{html}");
+    assert_contains(&html, "<td>17 % on w2</tr>");
+}
+
+/// The good run's verdict, with another entry among its versions.
+fn with_version(of: &str, version: &str) -> Verdict {
+    let mut verdict = judge(&evidence());
+    verdict.subject.versions.insert(of.into(), version.into());
+    verdict
 }
 
 #[test]
 fn clients_that_came_through_ssh_are_told() {
-    let mut verdict = judge(&evidence());
     let expected = "the probes connected through ssh";
-    assert!(!summary(&verdict).contains(expected));
-    let versions = &mut verdict.subject.versions;
-    versions.insert("clients".to_owned(), "through ssh".to_owned());
+    assert!(!summary(&judge(&evidence())).contains(expected));
+    let verdict = with_version("clients", "through ssh");
     assert!(summary(&verdict).contains(expected));
     assert!(page(&evidence(), &verdict).unwrap().contains(expected));
 }
 
 #[test]
 fn emulated_times_are_called_so() {
-    let mut verdict = judge(&evidence());
-    let real = headline(&verdict);
-    let versions = &mut verdict.subject.versions;
-    versions.insert("accelerator".to_owned(), "emulated".to_owned());
+    let real = headline(&judge(&evidence()));
+    let verdict = with_version("accelerator", "emulated");
     let expected = "(emulated CPUs: times differ on real hardware)";
     assert_eq!(headline(&verdict), format!("{real} {expected}"));
     let page = page(&evidence(), &verdict).unwrap();
@@ -269,9 +273,7 @@ fn emulated_times_are_called_so() {
 
 #[test]
 fn slowed_time_is_stated() {
-    let mut verdict = judge(&evidence());
-    let versions = &mut verdict.subject.versions;
-    versions.insert("slowdown".to_owned(), "20".to_owned());
+    let verdict = with_version("slowdown", "20");
     let expected = "time slowed 20 times";
     assert!(headline(&verdict).contains(expected));
     assert!(page(&evidence(), &verdict).unwrap().contains(expected));
@@ -280,16 +282,12 @@ fn slowed_time_is_stated() {
 #[test]
 fn the_timeline_shows_when_the_host_was_stalled() {
     let mut run = evidence();
-    assert!(!page(&run, &judge(&run)).unwrap().contains("steal"));
+    assert!(!html(&run).contains("steal"));
     stall_host(&mut run, &[5000..9000, 20_000..21_000]);
-    let page = page(&run, &judge(&run)).unwrap();
+    let page = html(&run);
     for title in ["100 % busy, pressure 98 %", "50 % busy, pressure 20 %"] {
-        assert!(
-            page.contains(&format!(
-                "<title>{title}, steal 0 %, timer 1 % late</title>"
-            )),
-            "{title}"
-        );
+        let title = format!("<title>{title}, steal 0 %, timer 1 % late</title>");
+        assert_contains(&page, &title);
     }
 }
 
@@ -320,21 +318,12 @@ fn a_lane_is_red_only_by_the_share_of_requests_that_failed() {
         .lines()
         .filter(|line| line.starts_with("<rect class=\"bad\""));
     let heights = red.map(|line| {
-        line.split("height=\"")
-            .nth(1)
-            .unwrap()
-            .split('"')
-            .next()
-            .unwrap()
+        let (_, rest) = line.split_once("height=\"").unwrap();
+        rest.split_once('"').unwrap().0.parse().unwrap()
     });
-    let tallest = heights
-        .map(|height| height.parse().unwrap())
-        .fold(0.0, f64::max);
+    let tallest = heights.fold(0.0, f64::max);
     assert_eq!(tallest, 5.2, "a fifth of a full column of 26");
-    assert!(
-        drawn.contains("+0.00 to +0.50 s: 4 of 20 requests failed (20 %)"),
-        "{drawn}"
-    );
+    assert_contains(&drawn, "+0.00 to +0.50 s: 4 of 20 requests failed (20 %)");
     assert!(drawn.contains("share that failed (full height is 100 %)"));
 }
 
@@ -352,13 +341,9 @@ fn the_report_says_what_users_would_have_noticed() {
     verdict.inside.clear();
     verdict.ledger.read = false;
     let unknown = impact(&verdict).unwrap();
-    for part in [
-        "did not end",
-        "pods was not measured",
-        "could not be checked",
-    ] {
-        assert!(unknown.contains(part), "{unknown}");
-    }
+    assert_contains(&unknown, "did not end");
+    assert_contains(&unknown, "pods was not measured");
+    assert_contains(&unknown, "could not be checked");
 }
 
 #[test]

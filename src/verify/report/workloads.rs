@@ -129,6 +129,7 @@ impl Axis {
 
 #[cfg(test)]
 mod tests {
+    use crate::fixture::assert_contains;
     use crate::judge::judge;
     use crate::report::junit::junit;
     use crate::report::page::page;
@@ -146,16 +147,12 @@ mod tests {
         let outage = "Service default/shop had no reachable endpoint for 40.00 s";
         assert!(brief(&verdict).lines().next().unwrap().ends_with(outage));
         let html = page(&evidence, &verdict).unwrap().replace("&#x2f;", "/");
-        for part in [
-            outage,
-            ">Service default/shop</text>",
-            "OOMKilled, exit code 137",
-        ] {
-            assert!(html.contains(part), "{part}");
-        }
+        assert_contains(&html, outage);
+        assert_contains(&html, ">Service default/shop</text>");
+        assert_contains(&html, "OOMKilled, exit code 137");
         let xml = junit(&verdict).unwrap();
         for case in ["outage of Service default/shop", "container restarts"] {
-            assert!(xml.contains(&format!("name=\"{case}\"")), "{xml}");
+            assert_contains(&xml, &format!("name=\"{case}\""));
         }
     }
 

@@ -1,7 +1,5 @@
 //! Synthetic recordings of workloads, on the time axis of the good run: m2 is without power from 10 s to 40 s.
 
-use regent_model::config::Budgets;
-
 use super::line::{Container, Endpoint, Kind, Lease, Line, Phase, Pod, Service, Slice, State};
 use crate::clock::Moment;
 use crate::evidence::Evidence;
@@ -101,38 +99,40 @@ pub(crate) fn affected(budgets: &str) -> Evidence {
         line(0, "default/b", State::Pod(pod("b", "w1"))),
         line(20, "default/b", State::Pod(killed)),
     ]);
-    let mut evidence = run_with(lines);
-    evidence.run.workload_budgets = super::WorkloadBudgets::of(&parsed(budgets));
-    evidence
+    with_budgets(budgets, lines)
 }
 
 /// A run in which the watch of EndpointSlices is broken from 15 s to 35 s, and then shows `default/shop` without an
 /// endpoint for a second.
 pub(crate) fn out_unobserved(budgets: &str) -> Evidence {
-    let (kind, from) = (Kind::EndpointSlices, at(15));
-    let mut evidence = run_with(vec![
+    let lines = vec![
         line(0, "default/a", State::Pod(pod("a", "w1"))),
         slice(0, &[("default/a", "w1", true)]),
-        line(35, "", State::Gap { kind, from }),
+        gap(Kind::EndpointSlices, 15, 35),
         slice(35, &[]),
         slice(36, &[("default/a", "w1", true)]),
-    ]);
-    evidence.run.workload_budgets = super::WorkloadBudgets::of(&parsed(budgets));
-    evidence
+    ];
+    with_budgets(budgets, lines)
 }
 
 /// Breaks the watch of EndpointSlices for the 5 s in which it notices the loss of its API server.
 pub(crate) fn lose_api_server(evidence: &mut Evidence) {
-    let (kind, from) = (Kind::EndpointSlices, at(9));
-    let gap = line(14, "", State::Gap { kind, from });
+    let gap = gap(Kind::EndpointSlices, 9, 14);
     evidence.optional.workloads.push(gap);
 }
 
-fn parsed(budgets: &str) -> Budgets {
+fn gap(kind: Kind, from: u64, to: u64) -> Line {
+    let from = at(from);
+    line(to, "", State::Gap { kind, from })
+}
+
+fn with_budgets(budgets: &str, lines: Vec<Line>) -> Evidence {
     let text = format!("apiVersion: regent/v1\nname: demo\nbudgets: {{{budgets}}}\n");
     let machine = regent_model::config::Machine::default();
     let loaded = regent_model::config::load(&text, "cluster.yaml", &machine);
-    loaded.unwrap().spec.budgets
+    let mut evidence = run_with(lines);
+    evidence.run.workload_budgets = super::WorkloadBudgets::of(&loaded.unwrap().spec.budgets);
+    evidence
 }
 
 /// Removes the lines from this second on, except the recording's end.
@@ -150,8 +150,7 @@ pub(crate) fn refuse_slices(evidence: &mut Evidence) {
 
 /// Breaks the watch of pods from this second to the end.
 pub(crate) fn lose_api(evidence: &mut Evidence, second: u64) {
-    let (kind, from) = (Kind::Pods, at(second));
-    let gap = line(70, "", State::Gap { kind, from });
+    let gap = gap(Kind::Pods, second, 70);
     evidence.optional.workloads.push(gap);
 }
 

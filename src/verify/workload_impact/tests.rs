@@ -3,8 +3,8 @@ use std::time::Duration;
 use super::fixture::{at, lease, line, pod, restarted, run_with, single_replica, slice};
 use super::line::{Attachment, Kind, Lease, Node, Phase, Pod, Service, State, Volume};
 use super::log::Log;
-use super::{Evidence, Line, Observation, StuckCause, WorkloadImpact, of_probe, of_run};
-use crate::observation::Occurrence;
+use super::{Evidence, Line, StuckCause, WorkloadImpact, of_probe, of_run};
+use crate::fixture::{domain, observed};
 
 fn impact(lines: Vec<Line>) -> WorkloadImpact {
     of_run(&run_with(lines)).unwrap()
@@ -22,20 +22,6 @@ fn outages_if(change: impl FnOnce(&mut Evidence)) -> Vec<(f64, f64)> {
     let mut evidence = run_with(single_replica());
     change(&mut evidence);
     outages(&of_run(&evidence).unwrap())
-}
-
-fn domain(second: u64, node: &str, change: &str) -> Observation {
-    let what = Occurrence::Domain {
-        node: node.to_owned(),
-        change: change.to_owned(),
-        running: matches!(change, "started" | "resumed"),
-    };
-    let at = at(second);
-    Observation {
-        at,
-        blur_ms: 0,
-        what,
-    }
 }
 
 fn state(second: u64, name: &str, pod: Pod) -> Line {
@@ -168,15 +154,12 @@ fn a_node_that_a_command_recreates_is_lost_from_its_stop() {
     let found = outages_if(|evidence| {
         evidence.run.fault.kind = "during".to_owned();
         evidence.run.fault.node = None;
-        let changes = [
-            (15, "defined"),
-            (20, "stopped"),
-            (21, "undefined"),
-            (25, "started"),
+        evidence.events = vec![
+            observed(at(15), domain("m2", "defined", false)),
+            observed(at(20), domain("m2", "stopped", false)),
+            observed(at(21), domain("m2", "undefined", false)),
+            observed(at(25), domain("m2", "started", true)),
         ];
-        evidence.events = changes
-            .map(|(at, change)| domain(at, "m2", change))
-            .to_vec();
     });
     assert_eq!(found, [(10.0, 40.0)]);
 }

@@ -25,6 +25,8 @@ use crate::kubeconfig;
 /// A status and a body. Without a body the response never ends, as on a server that has died.
 type Reply = (u16, Option<String>);
 
+const SILENCE: Reply = (200, None);
+
 /// Watches of a server that answers requests for pods, and has no other objects.
 struct Mock {
     watches: Watches,
@@ -49,7 +51,7 @@ impl Mock {
                 received.push(query.to_owned());
                 pods(query, received.len() - 1)
             }
-            _ if query.contains("watch=1") => (200, None),
+            _ if query.contains("watch=1") => SILENCE,
             _ => page(&[], ""),
         });
         let server = tokio::spawn(async move {
@@ -80,6 +82,11 @@ impl Mock {
             queries,
             _server: AbortOnDropHandle::new(server),
         }
+    }
+
+    /// Gives these replies in turn, and then falls silent.
+    async fn replying<const N: usize>(replies: [Reply; N]) -> Self {
+        Self::start(move |_, number| replies.get(number).cloned().unwrap_or(SILENCE)).await
     }
 
     /// Waits until the recording has a line that `wanted` accepts, and returns it.
@@ -124,7 +131,7 @@ async fn requests_and_memory_grow_in_proportion_to_the_pods() {
     for count in [500_usize, 5000] {
         let mock = Mock::start(move |query, _| {
             let Some(token) = query.strip_prefix("limit=500&continue=") else {
-                return (200, None);
+                return SILENCE;
             };
             let first: usize = token.parse().unwrap_or(0);
             let pods = (first..first + 500).map(|number| pod(&format!("p{number:04}"), "1"));
@@ -151,17 +158,14 @@ async fn requests_and_memory_grow_in_proportion_to_the_pods() {
 
 #[tokio::test]
 async fn an_expired_watch_lists_again_and_notices_deletions() {
-    let mock = Mock::start(|_, number| match number {
-        0 => page(&[pod("a", "1"), pod("b", "2")], ""),
+    let expired = json!({"kind": "Status", "status": "Failure", "code": 410});
+    let mock = Mock::replying([
+        page(&[pod("a", "1"), pod("b", "2")], ""),
         // Only fields that are not recorded have changed.
-        1 => event("MODIFIED", &pod("a", "8")),
-        2 => event(
-            "ERROR",
-            &json!({"kind": "Status", "status": "Failure", "code": 410}),
-        ),
-        3 => page(&[pod("a", "8")], ""),
-        _ => (200, None),
-    })
+        event("MODIFIED", &pod("a", "8")),
+        event("ERROR", &expired),
+        page(&[pod("a", "8")], ""),
+    ])
     .await;
     let lines = mock
         .until(|line| line.state == State::Deleted(Kind::Pods))
@@ -174,22 +178,9 @@ async fn an_expired_watch_lists_again_and_notices_deletions() {
 
 #[tokio::test]
 async fn a_watch_on_a_dead_server_resumes_and_records_its_gap() {
-    let mock = Mock::start(|_, number| match number {
-        0 => page(&[], ""),
-        2 => event("ADDED", &pod("a", "8")),
-        _ => (200, None),
-    })
-    .await;
+    let mock = Mock::replying([page(&[], ""), SILENCE, event("ADDED", &pod("a", "8"))]).await;
     let lines = mock.until(|line| line.name == "default/a").await;
-    let is_gap = |line: &Line| {
-        matches!(
-            line.state,
-            State::Gap {
-                kind: Kind::Pods,
-                ..
-            }
-        )
-    };
+    let is_gap = |line: &Line| matches!(line.state, State::Gap { kind, .. } if kind == Kind::Pods);
     assert!(lines.iter().any(is_gap), "{lines:?}");
     assert!(mock.queries.lock().unwrap()[2].ends_with("resourceVersion=7"));
 }
@@ -210,13 +201,12 @@ async fn a_refused_list_is_reported_and_not_retried() {
 async fn a_refusal_ends_a_watch_only_if_it_never_worked() {
     let forbidden = || (403, Some("{}".to_owned()));
     let is_refusal = |line: &Line| matches!(line.state, State::Unreadable { .. });
-    let restarted = Mock::start(move |_, number| match number {
-        0 => page(&[], ""),
-        1 => event("ADDED", &pod("a", "8")),
-        2 => forbidden(),
-        3 => event("ADDED", &pod("b", "9")),
-        _ => (200, None),
-    })
+    let restarted = Mock::replying([
+        page(&[], ""),
+        event("ADDED", &pod("a", "8")),
+        forbidden(),
+        event("ADDED", &pod("b", "9")),
+    ])
     .await;
     let lines = restarted.until(|line| line.name == "default/b").await;
     assert!(!lines.iter().any(is_refusal), "{lines:?}");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{fails_with, is_void_with};
+use super::{fails_with, grade, is_void_with};
 use crate::checks::Line;
-use crate::checks::fixture::{FIRST_RECORD, add, failing};
-use crate::fixture::{Scratch, assert_passes, evidence, judged};
+use crate::checks::fixture::{FIRST_RECORD, add, definition, failing};
+use crate::fixture::{Scratch, assert_contains, assert_passes, evidence, judged, matrix_of};
 use crate::{
-    Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Seen, Verdict, brief, compare,
+    Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Verdict, brief, compare,
     compared_with_checks, evaluate, is_bearable, judge, report, series,
 };
 
@@ -75,9 +75,7 @@ fn a_pass_says_if_only_the_revert_ended_the_outage() {
     for (ms, is_noted) in [(12_000, false), (40_000, true)] {
         let verdict = judged(|e| {
             add(e, "db", "tcp", failing(0..ms, "refused"));
-            if let Line::Check(definition) = &mut e.optional.checks[0] {
-                definition.budget_ms = Some(60_000);
-            }
+            definition(e).budget_ms = Some(60_000);
         });
         assert_eq!(verdict.verdict, Ruling::Pass);
         let note = "db: recovered only after the fault was reverted";
@@ -112,12 +110,10 @@ fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
     assert_eq!(unlimited.verdict, Ruling::Pass);
     assert_eq!((check.outage_ms, check.failed_share), (Some(110.0), 0.25));
     let note = "shop: some attempts failed over 14.80 s, 25 % in the worst 30 s";
-    assert!(brief(&unlimited).contains(note), "{}", brief(&unlimited));
+    assert_contains(&brief(&unlimited), note);
     let limited = judged(|e| {
         add(e, "shop", "http", half);
-        if let Line::Check(definition) = &mut e.optional.checks[0] {
-            definition.failures = Some("20%".parse().unwrap());
-        }
+        definition(e).failures = Some("20%".parse().unwrap());
     });
     assert_eq!(limited.verdict, Ruling::Fail);
     assert!(limited.reasons[0].contains("25.0 % of the attempts failed"));
@@ -130,9 +126,7 @@ fn unobserved_attempts_between_successes_cannot_hide_a_share_of_failures() {
             add(e, "shop", "http", |ms| {
                 ((0..15_000).contains(&ms) && ms % 200 == 0).then_some("unobserved")
             });
-            if let Line::Check(definition) = &mut e.optional.checks[0] {
-                definition.failures = Some(limit.parse().unwrap());
-            }
+            definition(e).failures = Some(limit.parse().unwrap());
         })
     };
     let void = with_limit("20%");
@@ -278,9 +272,9 @@ fn checks_appear_in_every_output_as_text() {
         assert!(!is_raw, "{file}");
     }
     let text = brief(&verdict);
-    assert!(
-        text.contains("lost power: check `<b>&|\\u{1b}[2J`: outage of 3.01 s"),
-        "{text}"
+    assert_contains(
+        &text,
+        "lost power: check `<b>&|\\u{1b}[2J`: outage of 3.01 s",
     );
 
     let mut matrix = one_cell();
@@ -288,7 +282,7 @@ fn checks_appear_in_every_output_as_text() {
     matrix.write(directory).unwrap();
     assert_eq!(Matrix::begun(directory).unwrap(), matrix);
     let page = std::fs::read_to_string(directory.join("matrix.html")).unwrap();
-    assert!(page.contains("checks: &lt;b&gt;"), "{page}");
+    assert_contains(&page, "checks: &lt;b&gt;");
     assert!(matrix.markdown().contains(r"checks: \<b\>\&\|"));
     assert!(matrix.text().contains("3.01 s (not held)"));
 
@@ -297,24 +291,15 @@ fn checks_appear_in_every_output_as_text() {
         .lines()
         .find(|it| it.contains("check shop: outage"));
     assert!(line.unwrap().ends_with("0.51 s    1.51 s"), "{compared}");
-    assert!(
-        series(&[out_for(500)])
-            .text()
-            .contains("check shop: outage")
-    );
+    assert_contains(&series(&[out_for(500)]).text(), "check shop: outage");
 }
 
 fn one_cell() -> Matrix {
-    let row = "- {faults: [kill], targets: [m1], expect: survives}";
-    Matrix::wanted(row, "m.yaml".into()).unwrap()
+    matrix_of("faults: [kill], targets: [m1], expect: survives")
 }
 
 #[test]
 fn a_matrix_grades_checks_and_resumes_only_with_the_same_ones() {
-    let grade = |verdict: &Verdict| match Seen::of(verdict) {
-        Seen::Grade { grade, .. } => grade,
-        other => panic!("{other:?}"),
-    };
     assert_eq!(grade(&out_for(1000)), Grade::Survives);
     assert_eq!(grade(&out_for(12_000)), "12010ms".parse().unwrap());
     assert_eq!(grade(&out_for(40_000)), Grade::Returns);

@@ -130,9 +130,6 @@ fn client_go_budgets_reach_junit_and_survive_the_files() {
     assert_eq!(verdict, judge(&evidence));
     crate::report::write(&evidence, &verdict, directory).unwrap();
     let junit = std::fs::read_to_string(directory.join("junit.xml")).unwrap();
-    assert!(
-        junit.contains("name=\"failover of an informer\""),
-        "{junit}"
-    );
-    assert!(junit.contains("s, the budget is 2.000 s"), "{junit}");
+    assert_contains(&junit, "name=\"failover of an informer\"");
+    assert_contains(&junit, "s, the budget is 2.000 s");
 }

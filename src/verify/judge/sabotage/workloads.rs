@@ -1,9 +1,9 @@
 //! Sabotage of the user's workloads: it changes the verdict only where a budget is set.
 
 use crate::evidence::{Evidence, EvidenceError};
-use crate::fixture::Scratch;
+use crate::fixture::{Scratch, assert_contains};
 use crate::judge::{ReasonKind, judge};
-use crate::matrix::{Grade, Seen};
+use crate::matrix::Grade;
 use crate::verdict::Ruling;
 use crate::workload_impact::fixture::{
     affected, forget_from, lose_api, lose_api_server, out_unobserved, refuse_slices,
@@ -12,11 +12,7 @@ use crate::workload_impact::fixture::{
 fn is(evidence: &Evidence, ruling: Ruling, reason: &str) {
     let verdict = judge(evidence);
     assert_eq!(verdict.verdict, ruling, "{:?}", verdict.reasons);
-    assert!(
-        verdict.reasons.join("\n").contains(reason),
-        "{:?}",
-        verdict.reasons
-    );
+    assert_contains(&verdict.reasons.join("\n"), reason);
 }
 
 #[test]
@@ -103,10 +99,7 @@ fn an_outage_that_began_unobserved_passes_only_if_it_was_certainly_short() {
 
 #[test]
 fn a_matrix_grades_workloads_by_when_they_recover() {
-    let grade = |evidence: &Evidence| match Seen::of(&judge(evidence)) {
-        Seen::Grade { grade, .. } => grade,
-        other => panic!("{other:?}"),
-    };
+    let grade = |evidence: &Evidence| super::grade(&judge(evidence));
     assert!(matches!(
         grade(&affected("leaseUnheld: 1s")),
         Grade::Outage(_)

@@ -1,7 +1,8 @@
 use super::*;
 use crate::evidence::{Evidence, Workload};
 use crate::fixture::{
-    FAULT, HEAL, evidence, exited, fail_requests, judged, node, observed, pod_requests, time_out,
+    FAULT, HEAL, assert_contains, cell_with, evidence, exited, fail_requests, judged, node,
+    observed, pod_requests, time_out,
 };
 use crate::history::How;
 use crate::in_cluster_probes::Dependency;
@@ -40,9 +41,7 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
         spoil(&mut evidence);
         let verdict = judge(&evidence);
         assert_eq!(verdict.verdict, Ruling::Void);
-        let row = format!("- {{faults: [pause], targets: [m2], expect: {expect}}}");
-        let mut matrix = Matrix::wanted(&row, "matrix.yaml".into()).unwrap();
-        let mut cell = matrix.cells.remove(0);
+        let mut cell = cell_with(&format!("expect: {expect}"));
         cell.note(&verdict, Duration::from_secs(60));
         (cell.word(), cell.figures.is_some())
     };
@@ -114,12 +113,12 @@ fn an_endless_outage_after_the_revert_needs_help() {
     assert_eq!(graded(lost), Grade::NeedsHelp);
     let verdict = judged(lost);
     let text = headline(&verdict);
-    assert!(text.contains("new connections no end"), "{text}");
+    assert_contains(&text, "new connections no end");
     let figures = Figures::of(&verdict, Duration::ZERO).unwrap();
     assert_eq!(figures.outage_ms, None);
     let row = "new connections: outage              no end";
     let comparison = compare([&verdict, &verdict]).text();
-    assert!(comparison.contains(row), "{comparison}");
+    assert_contains(&comparison, row);
 }
 
 /// A command that the fault disrupts must succeed, at the latest when it is repeated.
@@ -152,11 +151,7 @@ fn a_cell_that_may_have_failed_by_its_hold_says_so() {
     fail_requests(&mut evidence, Probe::Read, FAULT..HEAL, Outcome::Closed);
     let added_to = |evidence: &Evidence, keys: &str| {
         let verdict = judge(evidence);
-        let row = format!("- {{faults: [pause], targets: [m2], {keys}}}");
-        let mut cell = Matrix::wanted(&row, "m.yaml".into())
-            .unwrap()
-            .cells
-            .remove(0);
+        let mut cell = cell_with(keys);
         cell.note(&verdict, Duration::from_secs(60));
         assert!(cell.word().starts_with("returns, WORSE"), "{}", cell.word());
         cell.reasons()[verdict.reasons.len()..].concat()
