@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 use regent_clients::etcd::client_address;
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::lab::Record;
-use regent_infra::node::NodeFile;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::config::Architecture;
@@ -20,7 +19,9 @@ use regent_model::wait;
 use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
 use tokio::sync::Mutex;
 
-use crate::actions::{images, in_place, restart};
+use crate::actions::in_place::{cluster_images, merge, static_pods};
+use crate::actions::{images, restart};
+use crate::lookup::{connect_api, node_file};
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
@@ -57,9 +58,7 @@ pub fn build_image(
         return build();
     }
     // The nodes of an external etcd keep the image of an earlier Kubernetes version until they are recreated.
-    let parts = record.earlier.iter().flat_map(|earlier| &earlier.parts);
-    let mut releases =
-        parts.filter_map(|(name, _)| EtcdVersion::parse(name.strip_prefix("etcd-")?));
+    let mut releases = record.earlier.iter().flat_map(releases_in);
     if wanted.nodes_with(NodeRole::Etcd).next().is_some()
         && releases.any(|etcd| etcd < minimum)
         && let Err(error) = build()
@@ -134,10 +133,7 @@ async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<()
     let record = site.lab.record();
     let upgraded = record.image.filter(|_| !record.earlier.is_empty());
     // The image also names its etcd when the lock file that pins it is not in the current directory.
-    let of_image = upgraded.as_ref().and_then(|image| {
-        let mut names = image.parts.iter();
-        names.find_map(|(name, _)| EtcdVersion::parse(name.strip_prefix("etcd-")?))
-    });
+    let of_image = upgraded.as_ref().and_then(|it| releases_in(it).next());
     let target = target(&site.plan).or(of_image.filter(|_| site.plan.existing_etcd.is_none()));
     let (Some(image), Some(target)) = (upgraded, target) else {
         return Ok(());
@@ -162,6 +158,12 @@ fn target(plan: &Plan) -> Option<EtcdVersion> {
 
 fn store(image: &NodeImage) -> &Utf8Path {
     image.root.parent().unwrap_or(&image.root)
+}
+
+/// The etcd releases among an image's parts.
+fn releases_in(image: &NodeImage) -> impl Iterator<Item = EtcdVersion> {
+    let parts = image.parts.iter();
+    parts.filter_map(|(name, _)| EtcdVersion::parse(name.strip_prefix("etcd-")?))
 }
 
 /// The releases of the members that answer.
@@ -226,10 +228,9 @@ async fn pending_for_upgrade(
 
 /// Whether kubeadm's configuration pins etcd's image, so that neither a new node nor a merged manifest upgrades etcd.
 async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
-    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let api = connect_api(site).await?;
     let configuration = retry(|| api.cluster_configuration()).await?;
-    let tag = configuration["etcd"]["local"]["imageTag"].as_str();
-    Ok(tag.is_some_and(|tag| !tag.is_empty()))
+    Ok(cluster_images::pinned_etcd(&configuration).is_some())
 }
 
 /// Selects the members to patch, or refuses those that regent cannot patch.
@@ -251,14 +252,14 @@ fn decide(
             nodes.push(name.clone());
             continue;
         }
-        refusals.push(Refusal {
-            node: Some(name.clone()),
-            seen: format!("it runs etcd {own}, and an upgrade to etcd {target} requires {minimum} or later on every member"),
-            mend: format!(
-                "set the image in {MANIFEST} to etcd {minimum} or a later patch release, one member at a time and without skipping a minor \
-                 version; then run the command again"
-            ),
-        });
+        let problem = format!(
+            "it runs etcd {own}, and an upgrade to etcd {target} requires {minimum} or later on every member"
+        );
+        let fix = format!(
+            "set the image in {MANIFEST} to etcd {minimum} or a later patch release, one member at a time and without skipping a minor \
+             version; then run the command again"
+        );
+        refusals.push(Refusal::on(name, problem, fix));
     }
     if !refusals.is_empty() {
         return Err(refusals);
@@ -310,7 +311,7 @@ async fn patch(site: &Site, pending: &Pending, image: &NodeImage) -> Result<(), 
             "etcd has fewer than three members: the API is unavailable while each one restarts",
         );
     }
-    nodes.sort_by_key(|node| etcd.member(node).is_some_and(|member| etcd.leads(member)));
+    nodes.sort_by_key(|node| etcd.is_led_by(node));
     for node in nodes {
         patch_member(site, node, pending.via).await?;
     }
@@ -323,7 +324,10 @@ async fn patch_member(
     via: EtcdVersion,
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
-    let files = [patched_manifest(site, node, via).await?];
+    let (text, pod) = static_pods::read(site, node, MANIFEST).await?;
+    // Everything but the image stays as it is, comments too.
+    let patched = text.replace(merge::image(&pod), &PatchImage(via).reference());
+    let files = [node_file(MANIFEST, 0o600, patched.into())];
     restart::clear_staging(site, node).await?;
     restart::stage(site, node, &files).await?;
     let before = observe_etcd(site, &[]).await;
@@ -338,7 +342,7 @@ async fn patch_member(
             "run `regent up`, which repairs the other members and resumes",
         )
     })?;
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
     let timeout = Capabilities::of(&site.plan).timeouts.api_start;
     let started = wait::until(timeout, PAUSE, async || {
         match client.status(client_address(node.address)).await {
@@ -362,20 +366,6 @@ async fn patch_member(
     }
     site.events.note(format!("{name}: etcd is {via}"));
     Ok(())
-}
-
-/// Everything but the image stays as it is, comments too.
-async fn patched_manifest(
-    site: &Site,
-    node: &NodePlan,
-    via: EtcdVersion,
-) -> Result<NodeFile, ReconcileError> {
-    let (text, image) = in_place::static_pod_image(site, node, MANIFEST).await?;
-    Ok(NodeFile {
-        path: MANIFEST.into(),
-        mode: 0o600,
-        content: text.replace(&image, &PatchImage(via).reference()).into(),
-    })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! s whether the old pod has stopped. That took 150 s on a single node, with etcd down for 62 s, and 275 s under load.
 //! Restarting everything at once takes only as long as an API server needs to start.
 
-mod cluster_images;
+pub(super) mod cluster_images;
 pub(super) mod merge;
 pub(super) mod programs;
 mod runtime;
@@ -13,13 +13,12 @@ mod trial;
 
 pub(crate) use cluster_images::prefers_registry;
 pub(crate) use runtime::runtime_refusals;
-pub(crate) use static_pods::static_pod_image;
 pub(crate) use trial::try_new_version;
 
 use std::time::Duration;
 
 use regent_clients::kubernetes::Kubernetes;
-use regent_infra::node::{NodeFile, ScriptFile, script_file};
+use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
@@ -30,16 +29,15 @@ use regent_model::wait;
 use regent_store::image::{self, NodeImage};
 use tokio::sync::Mutex;
 
+use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm::{self, CONFIG};
 use crate::actions::{drain, images, renew, restart};
-use crate::error::refuse;
-use crate::lookup::{holds, kept, known, planned, session};
+use crate::lookup::{holds, kept, known, node_file, planned, run_script, session};
 use crate::observe::observe_etcd;
 use crate::operations::adopted::LENT;
 use crate::operations::backup::BACK_UP_SOON;
 use crate::operations::{adopted, upgrade};
-use crate::{ReconcileError, Refusal};
 
 /// The tools that must match the version of the node's data and cluster. Workers only use the first.
 const TOOLS: &[&str] = &["kubeadm", "kubectl", "etcdctl", "etcdutl"];
@@ -112,8 +110,8 @@ pub(crate) async fn upgrade(
 /// upgraded too, and must not replace the earlier copy.
 async fn has_new_static_pod(site: &Site, name: &NodeName) -> Result<bool, ReconcileError> {
     let tag = site.plan.kubernetes.tag();
-    let asked = format!("grep -qsw 'image: .*:{tag}' /etc/kubernetes/manifests/kube-*.yaml");
-    holds(site, name, asked).await
+    let grep = format!("grep -qsw 'image: .*:{tag}' /etc/kubernetes/manifests/kube-*.yaml");
+    holds(site, name, grep).await
 }
 
 /// Copies the new version's images and binaries to a node. Lab nodes share one host's CPUs, so they take turns.
@@ -156,11 +154,7 @@ pub(crate) async fn give(
         path: source,
         source: error,
     })?;
-    let file = NodeFile {
-        path: path.into(),
-        mode: 0o755,
-        content,
-    };
+    let file = node_file(path, 0o755, content);
     Ok(session(site, name)?.push(&[file]).await?)
 }
 
@@ -171,15 +165,11 @@ fn refuse_if_rejected(
     what: &str,
     why: Option<&str>,
 ) -> Result<(), ReconcileError> {
-    let refused = why.map(|why| Refusal {
-        node: Some(node.name.clone()),
-        seen: format!(
-            "Kubernetes {} would not start with {what}: {why}",
-            site.plan.kubernetes
-        ),
-        mend: "the node still runs its old version: correct that setting on the node, then run `regent up` to resume".to_owned(),
-    });
-    refuse(refused.into_iter().collect())
+    let Some(why) = why else { return Ok(()) };
+    let version = site.plan.kubernetes;
+    let problem = format!("Kubernetes {version} would not start with {what}: {why}");
+    let fix = "the node still runs its old version: correct that setting on the node, then run `regent up` to resume";
+    Err(ReconcileError::refused_on(&node.name, problem, fix))
 }
 
 /// Checks again before a member restarts. It still counts as a voter meanwhile, so the others must be a majority of all
@@ -259,11 +249,8 @@ async fn restart_with_new_version(
 
 /// Writes kubeadm's configuration to the node, and returns the script that generates the static pods from it.
 async fn regenerate_static_pods(site: &Site, node: &NodePlan) -> Result<String, ReconcileError> {
-    let config = kubeadm::write(
-        CONFIG,
-        &restored_config(site, &node.name, &random_secrets()?)?,
-    );
-    session(site, &node.name)?.script(config).run().await?;
+    let config = restored_config(site, &node.name, &random_secrets()?)?;
+    run_script(site, &node.name, kubeadm::write(CONFIG, &config)).await?;
     Ok(script_file!("../scripts/regenerate-static-pods.sh").with([CONFIG, etcd_topology(node)]))
 }
 

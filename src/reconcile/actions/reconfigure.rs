@@ -10,7 +10,7 @@ mod restart;
 
 use std::collections::BTreeMap;
 
-use regent_clients::kubernetes::{Kubernetes, retry};
+use regent_clients::kubernetes::retry;
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_model::config::yaml;
@@ -23,12 +23,11 @@ use serde_json::{Value, json};
 use self::render::Rendering;
 use crate::ReconcileError;
 use crate::actions::encryption;
+use crate::actions::in_place::programs::KUBEADM_FLAGS;
 use crate::actions::in_place::{merge, programs, static_pods};
 use crate::actions::restart::{clear_staging, components, stage, staged};
-use crate::lookup::{holds, planned, session};
+use crate::lookup::{connect_api, holds, node_file, planned, read_text, run_script, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
-
-const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 /// The pending changes of one node.
 #[derive(Debug, Default)]
@@ -43,11 +42,7 @@ struct Changes {
 
 impl Changes {
     fn replace(&mut self, path: &str, text: String) {
-        self.files.push(NodeFile {
-            path: path.into(),
-            mode: 0o600,
-            content: text.into(),
-        });
+        self.files.push(node_file(path, 0o600, text.into()));
     }
 }
 
@@ -125,11 +120,8 @@ async fn change_files(
         let show = ["sh", "-c", show, "sh", file.path.as_str()];
         let there = session(site, &node.name)?.command(show).run_bytes().await?;
         if there != format!("{:o}\n{}", file.mode, file.content).into_bytes() {
-            changes.files.push(NodeFile {
-                path: file.path.clone(),
-                mode: file.mode,
-                content: file.content.clone().into(),
-            });
+            let planned = node_file(&file.path, file.mode, file.content.clone().into());
+            changes.files.push(planned);
         }
     }
     Ok(())
@@ -208,9 +200,8 @@ async fn change_kubelet(
     if (keeps_config && keeps_flags) || !node.joins() {
         return Ok(());
     }
-    let session = session(site, &node.name)?;
     let unit = script_file!("../scripts/print-kubelet-sources.sh").plain();
-    let unit = session.script(unit).run().await?;
+    let unit = run_script(site, &node.name, unit).await?;
     let values = |key: &'static str| unit.lines().filter_map(move |it| it.strip_prefix(key));
     if !keeps_config {
         let path = values("config=").next_back().unwrap_or(KUBELET_CONFIG);
@@ -226,23 +217,22 @@ async fn change_kubelet(
     }
     if !keeps_flags {
         let files: Vec<_> = values("environment=").collect();
-        if !files.is_empty() && !files.contains(&KUBELET_FLAGS) {
+        if !files.is_empty() && !files.contains(&KUBEADM_FLAGS) {
             return Err(refused(
                 node,
                 format!(
-                    "kubelet.service takes its flags from {}, and not from kubeadm's {KUBELET_FLAGS}",
+                    "kubelet.service takes its flags from {}, and not from kubeadm's {KUBEADM_FLAGS}",
                     files.join(", ")
                 ),
                 "set the flags there yourself; remove the change from `kubeadm.extraArgs.kubelet`",
             ));
         }
-        let own = session.read(KUBELET_FLAGS).await?;
-        let own = change::kubelet_flags(&String::from_utf8_lossy(&own));
+        let own = change::kubelet_flags(&read_text(site, &node.name, KUBEADM_FLAGS).await?);
         let flags = before.iter().fold(own.clone(), |flags, it| {
             change::apply(&it.flags, &flags, &after.flags)
         });
         if flags != own {
-            changes.replace(KUBELET_FLAGS, change::kubelet_flags_file(&flags));
+            changes.replace(KUBEADM_FLAGS, change::kubelet_flags_file(&flags));
             let planned = site.plan.extra_args.kubelet.iter();
             let planned = planned.map(|(name, value)| format!("--{name}={value}"));
             changes.kubelet_trial.extend(planned);
@@ -289,7 +279,7 @@ async fn update_kubelet_config_map(
     if before.iter().all(is_same) {
         return Ok(());
     }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let kubernetes = connect_api(site).await?;
     let read = || kubernetes.config_value("kube-system", MAP, KEY);
     let text = retry(read).await?;
     let Some(own) = text.as_deref().and_then(render::mapping) else {

@@ -20,7 +20,7 @@ use crate::actions::control_plane::{
 use crate::actions::external_etcd::Origin;
 use crate::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
 use crate::actions::{copy_peer, etcd_data, external_etcd, membership, restart, shell};
-use crate::lookup::{holds, planned, session};
+use crate::lookup::{holds, planned, run_script, session};
 use crate::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
 /// The API server's serving certificate, in the certificate directory.
@@ -74,7 +74,7 @@ fn phase(file: &str) -> String {
 pub(crate) async fn restore(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     let clear = remove_damaged_files(&site.plan.layout, plan);
-    let left = session(site, node)?.script(clear).run().await?;
+    let left = run_script(site, node, clear).await?;
     if left.lines().any(|line| line == "expired") {
         // kubeadm's phases fail on an expired certificate.
         renew_all(site, node).await?;
@@ -107,18 +107,15 @@ pub(crate) async fn restore(site: &Site, node: &NodeName) -> Result<(), Reconcil
         false => None,
     };
     let clean_up = copied.as_ref().map(|_| copy_peer::remove_patches());
-    kubeadm::run(
-        site,
-        node,
-        Invocation {
-            what: "kubeadm init phase",
-            arguments: &arguments,
-            then: Some(&shell::all_of(attach.into_iter().chain(clean_up))),
-            config: copied.unwrap_or(config),
-            api: None,
-        },
-    )
-    .await?;
+    let then = shell::all_of(attach.into_iter().chain(clean_up));
+    let run = Invocation {
+        what: "kubeadm init phase",
+        arguments: &arguments,
+        then: Some(&then),
+        config: copied.unwrap_or(config),
+        api: None,
+    };
+    kubeadm::run(site, node, run).await?;
     // A running kubelet has seen the static pods disappear and may miss their return: it can read a half-written file,
     // and does not start the same pod again.
     membership::start_kubelet(site, node).await
@@ -147,7 +144,7 @@ async fn refresh_kubeconfig(site: &Site, node: &NodeName) -> Result<(), Reconcil
 async fn renew_all(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     let remove_expired = script_file!("../scripts/remove-expired-kubelet-certificate.sh").plain();
-    session(site, node)?.script(remove_expired).run().await?;
+    run_script(site, node, remove_expired).await?;
     external_etcd::copy_client_credentials(site, plan).await?;
     let restart = plan.role == NodeRole::ControlPlane;
     let settings = Settings::read_or_default(site).await;

@@ -15,7 +15,7 @@ use regent_model::wait::Late;
 
 use crate::ReconcileError;
 use crate::actions::{kubeadm, load_balancer, shell};
-use crate::lookup::session;
+use crate::lookup::{run_script, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 
 pub(crate) const ETCD: &str = "etcd";
@@ -74,7 +74,7 @@ pub(super) async fn stage(
 /// Removes [`STAGING`], unless a change still uses it.
 pub(super) async fn clear_staging(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let remove = format!("systemctl is-active -q regent-kubeadm || rm -rf {STAGING}");
-    session(site, &node.name)?.script(remove).run().await?;
+    run_script(site, &node.name, remove).await?;
     Ok(())
 }
 
@@ -131,12 +131,13 @@ pub(super) async fn with_staged_files(
 /// that are in progress at that moment, and may drop writes.
 async fn hand_over_leadership(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let etcd = observe_etcd(site, &[]).await;
-    let leads = etcd.member(node).is_some_and(|it| etcd.leads(it));
     // Nodes change in the plan's order, so the first is the least likely to hand over again.
     let mut others = site.plan.etcd_nodes().filter(|it| it.name != node.name);
     let successor = others.find(|it| etcd.takes_changes(&it.name));
-    if leads && let Some(successor) = successor.and_then(|it| etcd.member(it)) {
-        let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
+    if etcd.is_led_by(node)
+        && let Some(successor) = successor.and_then(|it| etcd.member(it))
+    {
+        let client = client(site, ObserveTimeouts::of(site).api).await?;
         load_balancer::hold_requests(site).await;
         if let Err(error) = client
             .move_leader(client_address(node.address), successor.id)

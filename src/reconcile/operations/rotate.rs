@@ -33,11 +33,11 @@ use crate::operations::adopted;
 /// When the lists match no step of a rotation. `keys` and `path` name the keys and their file in the message.
 fn next(orders: &[Vec<u32>], keys: &str, path: &str) -> Result<Vec<u32>, ReconcileError> {
     next_order(orders).ok_or_else(|| {
-        refused(
-            &format!(
+        ReconcileError::refused(
+            format!(
                 "the control-plane nodes have {keys} that match no step of a rotation by regent"
             ),
-            &format!("make {path} identical on all of them"),
+            format!("make {path} identical on all of them"),
         )
     })
 }
@@ -76,8 +76,8 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
         return Ok(());
     }
     let new = new.join(", ");
-    Err(refused(
-        &format!("{new} may have joined during a `regent up` that did not finish"),
+    Err(ReconcileError::refused(
+        format!("{new} may have joined during a `regent up` that did not finish"),
         "run `regent up` first: these nodes need the same keys",
     ))
 }
@@ -91,8 +91,8 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     for node in site.plan.hosts() {
         if adopted::is_elsewhere(site, node).await? {
             let problem = format!("{} now belongs to another cluster", node.name);
-            return Err(refused(
-                &problem,
+            return Err(ReconcileError::refused(
+                problem,
                 "remove it from cluster.yaml and run `regent up` first",
             ));
         }
@@ -104,18 +104,14 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     unnamed.retain(|name| plan.named(name).is_none());
     match unnamed.is_empty() {
         true => Ok(()),
-        false => Err(refused(
-            &format!(
+        false => Err(ReconcileError::refused(
+            format!(
                 "{} would be locked out: cluster.yaml does not list every Node",
                 unnamed.join(", ")
             ),
             "add each to `adopted` and run `regent up` first; or delete the Node if its server is gone",
         )),
     }
-}
-
-fn refused(problem: &str, fix: &str) -> ReconcileError {
-    ReconcileError::refused(problem, fix)
 }
 
 /// Passes the failpoint after a node's step of a rotation.

@@ -177,7 +177,7 @@ fn text(value: &Value) -> Option<&str> {
 }
 
 /// The tag at which kubeadm's `stored` configuration keeps etcd.
-pub(super) fn pinned_etcd(stored: &Value) -> Option<&str> {
+pub(in crate::actions) fn pinned_etcd(stored: &Value) -> Option<&str> {
     text(&stored["etcd"]["local"]["imageTag"])
 }
 

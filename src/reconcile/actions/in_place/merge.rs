@@ -42,7 +42,7 @@ impl Versions<'_> {
 }
 
 /// The image of a static pod's first container.
-pub(super) fn image(pod: &Value) -> &str {
+pub(in crate::actions) fn image(pod: &Value) -> &str {
     let image = pod.pointer(IMAGE).and_then(Value::as_str);
     image.unwrap_or_default()
 }

@@ -25,7 +25,7 @@ const MISSING_KUBECONFIG: &str = "/dev/null/none";
 const REPLACED: &str = "/var/lib/regent/upgraded-binaries";
 
 /// The kubelet flags that kubeadm has written.
-const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+pub(in crate::actions) const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 const TRY: ScriptFile = script_file!("../../scripts/try-new-kubelet.sh");
 

@@ -128,16 +128,6 @@ async fn render_defaults(
     kubeadm::outlive(site, name, "kubeadm init phase", &script).await
 }
 
-/// Returns the text of a static pod's manifest, and the image of its first container.
-pub(crate) async fn static_pod_image(
-    site: &Site,
-    node: &NodePlan,
-    path: &str,
-) -> Result<(String, String), ReconcileError> {
-    let (text, pod) = read(site, node, path).await?;
-    Ok((text, merge::image(&pod).to_owned()))
-}
-
 /// Reads a static pod's manifest, as text and parsed.
 pub(in crate::actions) async fn read(
     site: &Site,

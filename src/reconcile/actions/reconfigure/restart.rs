@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regent_clients::kubernetes::Kubernetes;
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
@@ -17,9 +16,8 @@ use super::{Changes, refused};
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
 use crate::actions::restart::{ETCD, STAGING, components, with_staged_files};
-use crate::lookup::{api_server, session};
+use crate::lookup::{api_server, connect_api, session};
 use crate::observe::observe_etcd;
-use crate::observe::state::Etcd;
 use crate::operations::rotate;
 
 /// A component that rejects its settings exits sooner than this.
@@ -38,7 +36,11 @@ pub(super) async fn with_new_files(
 ) -> Result<(), ReconcileError> {
     let (name, session) = (&node.name, session(site, &node.name)?);
     if changes.pods.contains(&ETCD) {
-        check_quorum_without(&observe_etcd(site, &[]).await, node)?;
+        let etcd = observe_etcd(site, &[]).await;
+        if let Some(Err(why)) = etcd.member(node).map(|it| etcd.can_miss(it)) {
+            let problem = format!("the new settings restart its etcd member, but {why}");
+            return Err(refused(node, problem, "bring the other members back"));
+        }
     }
     if node.kind() == NodeKind::Host {
         let planned = site.plan.custom.files_of(node).map(|it| it.path.as_str());
@@ -51,7 +53,10 @@ pub(super) async fn with_new_files(
     let restarted = with_staged_files(site, node, &changes.files, &changes.pods, limit, healthy);
     let Err(late) = restarted.await? else {
         raise_adopted_etcd_weight(site, node).await?;
-        return await_serving(site, node).await;
+        if node.role == NodeRole::ControlPlane {
+            rotate::await_api_server(site, node, 0.0).await?;
+        }
+        return Ok(());
     };
     let state = match await_health(site, node, limit).await {
         Ok(()) => "the node is back at its previous settings".to_owned(),
@@ -68,16 +73,6 @@ pub(super) async fn with_new_files(
             "{state}; correct cluster.yaml and run `regent up`, or undo the change with `regent rollback`"
         ),
     ))
-}
-
-fn check_quorum_without(etcd: &Etcd, node: &NodePlan) -> Result<(), ReconcileError> {
-    let member = etcd.member(node);
-    member
-        .map_or(Ok(()), |it| etcd.can_miss(it))
-        .map_err(|why| {
-            let problem = format!("the new settings restart its etcd member, but {why}");
-            refused(node, problem, "bring the other members back")
-        })
 }
 
 /// An adopted node runs no service of regent's, so its etcd keeps the weight only as long as this pod.
@@ -144,8 +139,8 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     let failed = |error: ReconcileError| chain(&error);
     let arguments = [STAGING, "kubelet"].into_iter().chain(components(node));
     let script = script_file!("../../scripts/print-component-processes.sh").with(arguments);
-    let asked = session(site, &node.name).map_err(failed)?.script(script);
-    let output = asked.deadline(ASK).output().await;
+    let command = session(site, &node.name).map_err(failed)?.script(script);
+    let output = command.deadline(ASK).output().await;
     let output = output.map_err(|error| chain(&error))?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     let missing = (output.status != 0).then(|| Unhealthy {
@@ -159,9 +154,7 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     }
     let kubernetes = match node.role {
         NodeRole::ControlPlane => api_server(site, node).await,
-        _ => Kubernetes::connect(&site.kubeconfig())
-            .await
-            .map_err(Into::into),
+        _ => connect_api(site).await.map_err(Into::into),
     };
     let kubernetes = kubernetes.map_err(failed)?;
     if !kubernetes.ready().await {
@@ -175,13 +168,5 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     match !node.joins() || nodes.any(|known| known.name == node.name.as_str() && known.ready) {
         true => Ok(stdout.into_owned()),
         false => Err("its Node is not Ready".to_owned().into()),
-    }
-}
-
-/// Waits until the load balancers use the node's API server again.
-async fn await_serving(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
-    match node.role {
-        NodeRole::ControlPlane => rotate::await_api_server(site, node, 0.0).await,
-        _ => Ok(()),
     }
 }

@@ -16,7 +16,7 @@ use regent_model::plan::{NodePlan, NodeRole};
 use serde::Serialize;
 
 use super::trust::trust;
-use super::{check_nodes, pass_failpoint, refused};
+use super::{check_nodes, pass_failpoint};
 use crate::ReconcileError;
 use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::actions::endpoint::FOLLOW;
@@ -134,8 +134,8 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
         [] => Ok(result(false)),
         silent => {
             let silent: Vec<_> = silent.iter().map(NodeName::as_str).collect();
-            Err(refused(
-                &format!(
+            Err(ReconcileError::refused(
+                format!(
                     "these nodes do not trust the new CAs yet: {}",
                     silent.join(", ")
                 ),

@@ -10,11 +10,11 @@ use regent_model::event::chain;
 use regent_model::plan::NodePlan;
 use regent_model::wait;
 
-use super::{refused, written};
+use super::written;
 use crate::ReconcileError;
 use crate::actions::load_balancer::servers_up;
 use crate::actions::restart::{API_SERVER, ETCD, stop};
-use crate::lookup::{api_server, session};
+use crate::lookup::{api_server, run_script, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::defrag::caught_up;
 
@@ -40,7 +40,7 @@ pub(super) async fn restart_if_stale(
         return Ok(false);
     }
     let restart = stop(&[&[API_SERVER], other_components].concat());
-    session(site, &node.name)?.script(restart).run().await?;
+    run_script(site, &node.name, restart).await?;
     await_api_server(site, node, written).await?;
     Ok(true)
 }
@@ -98,9 +98,9 @@ pub(super) async fn restart_member_if_stale(
     let written = written(site, node, file).await? - ROUNDED;
     let session = session(site, &node.name)?;
     let started = async || {
-        let said = session.script(member_started()).run().await;
-        let said = said.map_err(|error| chain(&error))?;
-        match said.trim().parse::<f64>() {
+        let stdout = session.script(member_started()).run().await;
+        let stdout = stdout.map_err(|error| chain(&error))?;
+        match stdout.trim().parse::<f64>() {
             Ok(started) if started >= written => Ok(()),
             Ok(_) => Err("the old process is still running".to_owned()),
             Err(_) => Err("it does not answer".to_owned()),
@@ -109,21 +109,21 @@ pub(super) async fn restart_member_if_stale(
     if started().await.is_ok() {
         return Ok(());
     }
-    let seen = observe_etcd(site, &[]).await;
-    let member = seen
-        .member(node)
-        .ok_or_else(|| "the node is not an etcd member".to_owned());
-    let may_end = member.and_then(|member| seen.can_miss(member));
+    let before = observe_etcd(site, &[]).await;
+    let may_end = match before.member(node) {
+        Some(member) => before.can_miss(member),
+        None => Err("the node is not an etcd member".to_owned()),
+    };
     may_end.map_err(|why| {
-        refused(
-            &format!("{}: cannot restart its etcd member: {why}", node.name),
+        ReconcileError::refused(
+            format!("{}: cannot restart its etcd member: {why}", node.name),
             "run `regent up` to repair the other members and resume",
         )
     })?;
     session.script(stop(&[ETCD])).run().await?;
     let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
     again.map_err(|late| ReconcileError::behind(&node.name, late))?;
-    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
-    caught_up(&client, node, &seen).await?;
+    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    caught_up(&client, node, &before).await?;
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::actions::control_plane::member;
 use crate::actions::encryption::{draw, keep, push};
 use crate::lookup::{api_server, connect_api, read_text};
 use crate::observe::read_etcd_prefix;
-use crate::operations::rotate::{next, refused, written};
+use crate::operations::rotate::{next, written};
 
 /// API servers check the file once a minute (`EncryptionConfigFileChangePollDuration`).
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(150);
@@ -43,7 +43,7 @@ pub struct Rotated {
 /// When Secrets are not encrypted, or a control-plane node does not answer: it would not know the new key.
 pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> {
     if site.plan.secrets().is_none() {
-        return Err(refused(
+        return Err(ReconcileError::refused(
             "Secrets are not encrypted in this cluster",
             "set `encryption: {secrets: secretbox}` in cluster.yaml and run `regent up` to encrypt them",
         ));
