@@ -110,15 +110,9 @@ impl ObserveTimeouts {
             // Behind a jump host the kernel cannot be asked. The network namespace of root gives the same answer.
             return Some(Err(ErrorKind::ConnectionRefused));
         }
-        let probe_kernel =
-            node_time::timeout(self.kernel, TcpStream::connect((address, UNUSED_PORT)));
-        Some(
-            probe_kernel
-                .await
-                .ok()?
-                .map(drop)
-                .map_err(|error| error.kind()),
-        )
+        let connect = TcpStream::connect((address, UNUSED_PORT));
+        let answer = node_time::timeout(self.kernel, connect).await.ok()?;
+        Some(answer.map(drop).map_err(|error| error.kind()))
     }
 
     /// Whether the kernel at `address` itself answers. "No route to host" comes from another machine.

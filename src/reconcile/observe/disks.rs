@@ -35,13 +35,11 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
         let what = format!("{name} lacks {}: {means}", lacking.join(", "));
         Some(missing(what, fix(node, &next)))
     });
-    match wrong
-        .map(|state| finding(SUBJECT, state))
-        .collect::<Vec<_>>()
-    {
-        none if none.is_empty() => vec![finding(SUBJECT, fine("complete on every node"))],
-        some => some,
+    let mut findings: Vec<_> = wrong.map(|state| finding(SUBJECT, state)).collect();
+    if findings.is_empty() {
+        findings.push(finding(SUBJECT, fine("complete on every node")));
     }
+    findings
 }
 
 fn expired(node: &NodePlan, guest: &NodeObservation) -> Option<String> {

@@ -115,17 +115,25 @@ fn changed(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
         .collect()
 }
 
+/// A check that needs the API's state.
+type ApiCheck = fn(&Plan, &ObservedState, &ApiObservation) -> Option<String>;
+
 /// Runs every check on an observation.
 pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
+    // Only the API check reports why it does not answer.
+    let with_api = |check: ApiCheck| match observed.api.seen() {
+        Some(api) => check(plan, observed, api),
+        None => Some("unknown, because the API does not answer".to_owned()),
+    };
     let named = [
         (CheckKind::Domains, domains(plan, observed)),
         (CheckKind::LoadBalancer, balancer(plan, observed)),
         (CheckKind::Etcd, etcd::members(plan, observed)),
         (CheckKind::Api, ready(observed)),
-        (CheckKind::Controllers, controllers(plan, observed)),
-        (CheckKind::Nodes, nodes(plan, observed)),
-        (CheckKind::Dns, dns(plan, observed)),
-        (CheckKind::KubeProxy, proxies(plan, observed)),
+        (CheckKind::Controllers, with_api(controllers)),
+        (CheckKind::Nodes, with_api(nodes)),
+        (CheckKind::Dns, with_api(dns)),
+        (CheckKind::KubeProxy, with_api(proxies)),
         (CheckKind::Certificates, certificates(plan, observed)),
         (CheckKind::Addons, super::addons::problem(plan, observed)),
     ];
@@ -147,11 +155,7 @@ pub(super) fn listed<T: ToString>(
     names: impl IntoIterator<Item = T>,
 ) -> Option<String> {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    if names.is_empty() {
-        None
-    } else {
-        Some(format!("{what}: {}", names.join(", ")))
-    }
+    (!names.is_empty()).then(|| format!("{what}: {}", names.join(", ")))
 }
 
 /// Joins all problems into one line.
@@ -246,24 +250,12 @@ fn ready(observed: &ObservedState) -> Option<String> {
     }
 }
 
-/// The API's state, or the result for a check that needs it. Only the API check reports why it does not answer.
-fn api_state(observed: &ObservedState) -> Result<&ApiObservation, Option<String>> {
-    observed
-        .api
-        .seen()
-        .ok_or_else(|| Some("unknown, because the API does not answer".to_owned()))
-}
-
 /// The static pods that run next to each API server.
 const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// Without the controllers no pod is scheduled and no dead node is noticed, although everything else looks healthy.
 /// They report ready only 10 s after they start, so running is enough.
-fn controllers(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let api = match api_state(observed) {
-        Ok(api) => api,
-        Err(missing) => return missing,
-    };
+fn controllers(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<String> {
     let wanted = names(plan.control_plane())
         .flat_map(|node| CONTROLLERS.map(|controller| format!("{controller}-{node}")));
     let runs = |name: &String| {
@@ -273,11 +265,7 @@ fn controllers(plan: &Plan, observed: &ObservedState) -> Option<String> {
     listed("not running", wanted.filter(|name| !runs(name)))
 }
 
-fn nodes(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let api = match api_state(observed) {
-        Ok(api) => api,
-        Err(missing) => return missing,
-    };
+fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<String> {
     let wanted = || plan.nodes.iter().filter(|node| node.joins());
     let by_name = observed.api_nodes();
     let known = |name: &NodeName| by_name.get(name.as_str()).copied();
@@ -307,11 +295,7 @@ fn nodes(plan: &Plan, observed: &ObservedState) -> Option<String> {
     ])
 }
 
-fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let api = match api_state(observed) {
-        Ok(api) => api,
-        Err(missing) => return missing,
-    };
+fn dns(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<String> {
     let Some(rollout) = api.dns else {
         return (!api.without_coredns).then(|| "no deployment kube-system/coredns".to_owned());
     };
@@ -348,11 +332,7 @@ fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
 }
 
 /// Without kube-proxy, a node's Services stop working or are no longer updated.
-fn proxies(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let api = match api_state(observed) {
-        Ok(api) => api,
-        Err(missing) => return missing,
-    };
+fn proxies(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<String> {
     if api.without_proxy {
         return None;
     }
@@ -373,9 +353,8 @@ fn lives(observed: &ObservedState, pod: &PodStatus) -> bool {
 /// status is available.
 fn runs(observed: &ObservedState, pod: &PodStatus) -> bool {
     let node: Option<NodeName> = pod.node.as_deref().and_then(|node| node.parse().ok());
-    if node
-        .as_ref()
-        .is_some_and(|node| !observed.domains.contains_key(node))
+    if let Some(node) = &node
+        && !observed.domains.contains_key(node)
     {
         return !pod.containers.is_empty();
     }

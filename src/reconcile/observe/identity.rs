@@ -115,10 +115,8 @@ async fn collect_answers(
     nodes: usize,
     time_limit: Duration,
 ) -> Option<Identity> {
-    let (mut requests, soon) = (
-        pin!(requests),
-        Instant::now() + node_time::on_host(time_limit / 2),
-    );
+    let mut requests = pin!(requests);
+    let soon = Instant::now() + node_time::on_host(time_limit / 2);
     let (mut found, mut answered) = (BTreeMap::new(), 0);
     loop {
         let next = requests.next();
@@ -192,11 +190,8 @@ async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials
         false => session.command(read.chain(files)),
     };
     let read = read.output().await?;
-    Ok(parse_credentials(
-        &String::from_utf8_lossy(&read.stdout),
-        own,
-        files,
-    ))
+    let stdout = String::from_utf8_lossy(&read.stdout);
+    Ok(parse_credentials(&stdout, own, files))
 }
 
 /// Parses files that each follow a line `==> PATH <==`. `own` is the path of the node's CA, and `files` those of the
@@ -234,7 +229,9 @@ mod tests {
 
     use super::*;
 
-    const AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
+    fn parsed(text: &str) -> Option<NodeCredentials> {
+        parse_credentials(text, "/etc/kubernetes/pki/ca.crt", Identity::FILES)
+    }
 
     /// Nodes by position, each with its own key and its cluster's CA.
     fn found(nodes: &[(usize, &str)]) -> BTreeMap<usize, NodeCredentials> {
@@ -263,14 +260,12 @@ mod tests {
             let first = format!("==> {authority} <==\na\nb.c\n\n==> {certificate} <==\nd\n");
             format!("{first}\n==> {key} <==\n{last}")
         };
-        let identity = parse_credentials(&text("e\n"), AUTHORITY, Identity::FILES)
-            .unwrap()
-            .identity;
+        let identity = parsed(&text("e\n")).unwrap().identity;
         let files = [identity.authority, identity.certificate, identity.key];
         assert_eq!(files, [&b"a\nb.c\n"[..], b"d\n", b"e"]);
-        assert!(parse_credentials(&text(""), AUTHORITY, Identity::FILES).is_none());
+        assert!(parsed(&text("")).is_none());
         let without_key = text("e\n").replace(key, "/other");
-        assert!(parse_credentials(&without_key, AUTHORITY, Identity::FILES).is_none());
+        assert!(parsed(&without_key).is_none());
     }
 
     /// Otherwise an expired certificate on the first node makes a healthy etcd look unreachable.
@@ -286,10 +281,7 @@ mod tests {
                 (key, leaf.key.serialize_pem()),
             ];
             let text = files.map(|(path, pem)| format!("==> {path} <==\n{pem}\n"));
-            assert_eq!(
-                parse_credentials(&text.concat(), AUTHORITY, Identity::FILES).is_some(),
-                found
-            );
+            assert_eq!(parsed(&text.concat()).is_some(), found);
         }
     }
 

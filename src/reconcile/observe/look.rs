@@ -134,35 +134,24 @@ const POD: &str = "manifests/etcd.yaml";
 
 fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
     let (values, pem) = text.split_once("--- certificates\n").unwrap_or((text, ""));
-    let value = |key: &str| {
-        values
-            .lines()
-            .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+    let of_key = |key: &'static str| {
+        let lines = values.lines();
+        lines.filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
     };
-    let word = |key: &str| Some(value(key)?.split_whitespace().next()?.to_owned());
+    let all = |key| of_key(key).map(str::to_owned);
+    let value = |key| of_key(key).next();
+    let word = |key| Some(value(key)?.split_whitespace().next()?.to_owned());
     // `HASH  PATH`, as `sha256sum` prints it.
     let hash = |file: &PlannedFile| {
-        let of_it = |line: &str| {
-            Some(
-                line.strip_suffix(file.path.as_str())?
-                    .strip_suffix("  ")?
-                    .to_owned(),
-            )
-        };
-        (
-            file.path.clone(),
-            values.lines().find_map(of_it).unwrap_or_default(),
-        )
+        let suffix = format!("  {}", file.path);
+        let hash = values.lines().find_map(|line| line.strip_suffix(&suffix));
+        (file.path.clone(), hash.unwrap_or_default().to_owned())
     };
     let mut units = value("units").unwrap_or_default().split_whitespace();
     let mut active = || matches!(units.next(), Some("active" | "activating"));
     let [busy, kubelet, runtime] = [active(), active(), active()];
     let backup_failed = units.next() == Some("failed");
     let now = value("now").and_then(seconds);
-    let all = |key: &'static str| {
-        let lines = values.lines();
-        lines.filter_map(move |line| Some(line.strip_prefix(key)?.strip_prefix('=')?.to_owned()))
-    };
     // `FILE:    server: URL`, as `grep` prints it. The first server of a file counts.
     let server = |line: &str| {
         let (file, named) = line.split_once(':')?;

@@ -211,36 +211,32 @@ pub(crate) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
         all.filter(|other| !other.is_apart_from(one) && !one.is_apart_from(other))
             .count()
     };
-    let most = |all: &mut dyn Iterator<Item = usize>| all.max_by_key(|at| answers[*at].progress());
-    let all = || 0..answers.len();
-    let agreeing = all().filter(|at| answers[*at].agreed.is_some());
-    let agreeing = agreeing.max_by_key(|at| (alike(&answers[*at]), answers[*at].progress()));
-    let left_out = agreeing.and_then(|agreeing| {
-        most(&mut all().filter(|at| answers[*at].is_left_out_by(&answers[agreeing])))
-    });
-    let remembering = || most(&mut all().filter(|at| answers[*at].own.is_some()));
+    let most_advanced = |counts: &dyn Fn(&MemberAnswers) -> bool| {
+        let counted = answers.iter().filter(|one| counts(one));
+        counted.max_by_key(|one| one.progress())
+    };
+    let agreeing = answers.iter().filter(|one| one.agreed.is_some());
+    let agreeing = agreeing.max_by_key(|one| (alike(one), one.progress()));
+    let left_out = agreeing.and_then(|by| most_advanced(&|one| one.is_left_out_by(by)));
+    let remembering = || most_advanced(&|one| one.own.is_some());
     let source = left_out.or(agreeing).or_else(remembering);
     let quorum = agreeing.is_some() && left_out.is_none();
-    let list = source.and_then(|at| match quorum {
-        true => answers[at].agreed.clone(),
-        false => answers[at].own.clone(),
+    let list = source.and_then(|source| match quorum {
+        true => source.agreed.clone(),
+        false => source.own.clone(),
     });
-    let apart: Vec<_> = answers
-        .iter()
-        .map(|one| source.is_some_and(|at| one.is_apart_from(&answers[at])))
-        .collect();
-    let status = |(answers, apart): (MemberAnswers, bool)| {
-        let mut status = answers.status?;
-        if apart {
+    let status = |one: &MemberAnswers| {
+        let mut status = one.status.clone()?;
+        if source.is_some_and(|source| one.is_apart_from(source)) {
             status.cluster = REBOOTSTRAPPED_CLUSTER;
         }
-        Some((answers.node, status))
+        Some((one.node.clone(), status))
     };
     Etcd {
         quorum,
         cluster: list.as_ref().map_or(0, |list| list.cluster),
         members: list.map(|list| list.members),
-        statuses: answers.into_iter().zip(apart).filter_map(status).collect(),
+        statuses: answers.iter().filter_map(status).collect(),
     }
 }
 
@@ -280,10 +276,7 @@ mod tests {
                 term: 2,
                 revision,
                 raft_index: revision,
-                learner: false,
-                version: String::new(),
-                errors: vec![],
-                size: 0,
+                ..MemberStatus::default()
             }),
             own: Some(list.clone()),
             agreed: agreed.then_some(list),
