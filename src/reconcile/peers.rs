@@ -60,20 +60,20 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    fn refusal(problem: String, fix: String) -> Self {
+    fn new(refuses: bool, problem: impl Into<String>, fix: impl Into<String>) -> Self {
         Self {
-            refuses: true,
-            problem,
-            fix,
+            refuses,
+            problem: problem.into(),
+            fix: fix.into(),
         }
     }
 
-    fn warning(problem: String, fix: String) -> Self {
-        Self {
-            refuses: false,
-            problem,
-            fix,
-        }
+    fn refusal(problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(true, problem, fix)
+    }
+
+    fn warning(problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(false, problem, fix)
     }
 }
 
@@ -155,6 +155,12 @@ impl Cluster {
     }
 }
 
+/// Finds a node among the API's Nodes.
+fn node_object<'a>(nodes: &'a [Value], node: &NodePlan) -> Option<&'a Value> {
+    let name = node.name.as_str();
+    nodes.iter().find(|it| it["metadata"]["name"] == name)
+}
+
 /// Whether a node copies a peer when it joins.
 pub(super) fn applies(site: &Site, node: &NodePlan) -> bool {
     node.kind() == NodeKind::Host && site.is_adopted()
@@ -172,9 +178,7 @@ fn candidates(
         .hosts()
         .filter(|it| it.name != node.name)
         .filter_map(|peer| {
-            let known = nodes
-                .iter()
-                .find(|it| it["metadata"]["name"] == peer.name.as_str());
+            let known = node_object(nodes, peer);
             let status = &known.or(nodes.is_empty().then_some(&Value::Null))?["status"];
             let mut conditions = facts::items(&status["conditions"]).iter();
             let rank = (
@@ -305,8 +309,8 @@ pub(super) async fn packages(
     }
     Ok(Err(first.unwrap_or_else(|| {
         Gap::refusal(
-            "`packages: peers` needs a running host node to take the packages from, and none answers".to_owned(),
-            "start one, or remove that key from cluster.yaml".to_owned(),
+            "`packages: peers` needs a running host node to take the packages from, and none answers",
+            "start one, or remove that key from cluster.yaml",
         )
     })))
 }
@@ -314,15 +318,14 @@ pub(super) async fn packages(
 /// The warning for a node that has no peer to copy.
 pub(super) fn no_peer() -> Gap {
     Gap::warning(
-        "no host node of the cluster answers, so it gets only the settings in kubeadm's ConfigMaps"
-            .to_owned(),
-        "if a node of its role is down, start it first".to_owned(),
+        "no host node of the cluster answers, so it gets only the settings in kubeadm's ConfigMaps",
+        "if a node of its role is down, start it first",
     )
 }
 
 /// The gaps of a container node in an adopted cluster. It copies only the files in kubeadm's configuration.
 pub(super) fn container_gaps(cluster: &Cluster) -> Vec<Gap> {
-    let fix = || "set `install: host` in cluster.yaml".to_owned();
+    let fix = "set `install: host` in cluster.yaml";
     let mut ids = cluster
         .nodes
         .iter()
@@ -333,11 +336,11 @@ pub(super) fn container_gaps(cluster: &Cluster) -> Vec<Gap> {
                 "the cluster's Nodes have a providerID, such as {id}; a container node gets none, and a cloud \
                  controller may delete its Node"
             ),
-            fix(),
+            fix,
         ),
         None => Gap::warning(
-            "a container node does not get the edits in its peers' static pods, kubelet and containerd".to_owned(),
-            fix(),
+            "a container node does not get the edits in its peers' static pods, kubelet and containerd",
+            fix,
         ),
     }]
 }

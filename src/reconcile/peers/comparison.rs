@@ -9,11 +9,10 @@ use std::net::IpAddr;
 use regent_clients::kubernetes::{HostNeed, Needed};
 use regent_infra::node::quoted;
 use regent_infra::os::{DEBIAN, Family};
-use regent_model::config::parse_flag;
 use serde_json::Value;
 
 use super::replica::Replica;
-use super::static_pods::words;
+use super::static_pods::{with_name, words};
 use super::substitution::has_word;
 use super::{Gap, Pair};
 
@@ -44,14 +43,9 @@ pub(crate) struct Requirement {
 
 impl Requirement {
     pub(super) fn new(question: String, refuses: bool, problem: String, fix: String) -> Self {
-        let gap = Gap {
-            refuses,
-            problem,
-            fix,
-        };
         Self {
             question,
-            gap,
+            gap: Gap::new(refuses, problem, fix),
             always: false,
         }
     }
@@ -99,7 +93,7 @@ pub(super) fn of_workloads(
             HostNeed::Module(name) => (
                 format!("module:{name}"),
                 format!("the kernel module {name}"),
-                format!("install the kernel's extra modules, until `modprobe {name}` works on the server"),
+                module_fix(name),
             ),
             HostNeed::Path { path, kind } => {
                 let mut copied = replica.paths.copied.iter();
@@ -152,12 +146,14 @@ pub(super) fn of_modules(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirement>
             format!("module:{name}"),
             for_proxy,
             format!("the server lacks the kernel module {name}, which {why}"),
-            format!(
-                "install the kernel's extra modules, until `modprobe {name}` works on the server"
-            ),
+            module_fix(&name),
         )
     });
     requirements.collect()
+}
+
+fn module_fix(name: &str) -> String {
+    format!("install the kernel's extra modules, until `modprobe {name}` works on the server")
 }
 
 /// The modules that the new node should load at boot.
@@ -212,12 +208,7 @@ pub(super) fn of_host_names(pair: &Pair<'_>, settings: &str) -> Vec<Requirement>
 pub(super) fn of_authorities(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirement> {
     let api_server = replica.control_plane.get("kube-apiserver");
     let flags = words(api_server.unwrap_or(&Value::Null));
-    let has = |name: &str| {
-        flags
-            .iter()
-            .filter_map(|it| parse_flag(it))
-            .any(|(flag, _)| flag == name)
-    };
+    let has = |name| !with_name(&flags, name).is_empty();
     let for_oidc = has("oidc-issuer-url") && !has("oidc-ca-file");
     let (directory, update) = match *family(pair) == DEBIAN {
         true => DEBIAN_ANCHORS,
@@ -266,13 +257,13 @@ pub(super) fn of_systems(pair: &Pair<'_>) -> Vec<Gap> {
             && own != peers
         {
             let problem = format!("the server has {what} {own}, and {peer} has {peers}");
-            gaps.push(Gap::warning(problem, fix.to_owned()));
+            gaps.push(Gap::warning(problem, fix));
         }
     }
     if pair.own.get("swap").is_some() && pair.peers.get("swap").is_none() {
         gaps.push(Gap::warning(
             format!("the server has swap, and {peer} has none"),
-            "to turn it off, run `swapoff -a` and remove it from /etc/fstab".to_owned(),
+            "to turn it off, run `swapoff -a` and remove it from /etc/fstab",
         ));
     }
     for key in LIMITS {

@@ -9,7 +9,7 @@ use camino::Utf8Path;
 use serde_json::{Map, Value, json};
 use toml::de::{DeTable, DeValue};
 
-use super::facts::{Facts, items, text};
+use super::facts::{Facts, entries, items, text};
 
 /// The directory of registry settings on a node whose containerd regent installed.
 pub(super) const CERTS: &str = "/etc/containerd/certs.d";
@@ -151,10 +151,7 @@ impl Containerd {
 
     /// The `hosts.toml` of each registry that has mirrors or TLS settings in the old format.
     pub(super) fn hosts_files(&self) -> BTreeMap<String, String> {
-        let (mirrors, configs) = (
-            &self.cri["registry"]["mirrors"],
-            &self.cri["registry"]["configs"],
-        );
+        let [mirrors, configs] = ["mirrors", "configs"].map(|key| &self.cri["registry"][key]);
         let tls = |host: &str| tls_lines(&configs[host]["tls"]);
         let with_tls = entries(configs).filter(|(host, _)| !tls(host).is_empty());
         let files = entries(mirrors).chain(with_tls).map(|(name, _)| {
@@ -195,11 +192,6 @@ fn tls_lines(tls: &Value) -> String {
 pub(super) fn authority(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.split('/').next().unwrap_or(rest)
-}
-
-fn entries(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    let all = table.as_object().into_iter().flatten();
-    all.map(|(key, value)| (key.as_str(), value))
 }
 
 /// Matches a path against a pattern with at most one `*`.

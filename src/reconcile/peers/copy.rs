@@ -105,15 +105,14 @@ impl PeerCopy {
                     format!(
                         "{path} on {name} is not copied, because its name has unusual characters"
                     ),
-                    "if the node needs it, copy it to the server".to_owned(),
+                    "if the node needs it, copy it to the server",
                 ));
                 continue;
             }
             if let Some(address) = replica.address_in(&found.file) {
                 gaps.push(Gap::warning(
                     format!("{path} names {address}, another node, and is copied unchanged"),
-                    "if each node needs its own, put it on the server first; regent keeps it"
-                        .to_owned(),
+                    "if each node needs its own, put it on the server first; regent keeps it",
                 ));
             }
             self.files.push(found);

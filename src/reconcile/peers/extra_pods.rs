@@ -50,7 +50,7 @@ pub(super) fn adapted(pair: &Pair<'_>, others: &[Facts], gaps: &mut Vec<Gap>) ->
                 format!(
                     "the static pod {name} of {peer} uses the network interface {interface}, which this server lacks"
                 ),
-                "give the server an interface of that name".to_owned(),
+                "give the server an interface of that name",
             ));
         });
         pods.push(ExtraPod {

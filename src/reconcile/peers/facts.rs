@@ -62,6 +62,16 @@ impl Facts {
         let files = files.map(|(name, text)| format!("file {} {name}\n", STANDARD.encode(text)));
         Self::parse(&(files.collect::<String>() + &values.join("\n")))
     }
+
+    /// Adds each pod's manifest, as `NAME.yaml` in a directory.
+    #[cfg(test)]
+    pub(super) fn with_pods(mut self, directory: &str, pods: &[Value]) -> Self {
+        for pod in pods {
+            let path = format!("{directory}{}.yaml", text(&pod["metadata"]["name"]));
+            self.files.insert(path, pod.to_string());
+        }
+        self
+    }
 }
 
 /// The first document of a YAML text, or null.
@@ -77,4 +87,10 @@ pub(super) fn items(list: &Value) -> &[Value] {
 /// A JSON string. Any other value is empty.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+/// The fields of a JSON object. Any other value has none.
+pub(super) fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let all = object.as_object().into_iter().flatten();
+    all.map(|(key, value)| (key.as_str(), value))
 }

@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value};
 
-use super::facts::{document, items, text};
+use super::facts::{document, entries, items, text};
 use super::{Gap, Pair};
 
 /// The flags that kubeadm, regent or the unit set on each node.
@@ -100,7 +100,7 @@ impl Kubelet {
                     pair.peer.name,
                     left.join(", ")
                 ),
-                "if the node needs them, set them there after the join".to_owned(),
+                "if the node needs them, set them there after the join",
             ));
         }
         kubelet.use_own_resolver(pair, shared);
@@ -163,7 +163,7 @@ impl Kubelet {
                         "the Node {} has an IPv6 address, and this server has none on the interface of {v4}",
                         pair.peer.name
                     ),
-                    "give that interface a permanent global IPv6 address".to_owned(),
+                    "give that interface a permanent global IPv6 address",
                 ));
             }
         };
@@ -194,8 +194,7 @@ impl Kubelet {
                     explicit.unwrap_or(peers)
                 ),
                 "on this server, write `KUBELET_EXTRA_ARGS=--provider-id=ID` to /etc/default/kubelet (on the RHEL \
-                 family: /etc/sysconfig/kubelet)"
-                    .to_owned(),
+                 family: /etc/sysconfig/kubelet)",
             ));
         }
     }
@@ -238,8 +237,7 @@ fn value_of<'a>(flags: &'a [(String, String)], name: &str) -> Option<&'a str> {
 
 /// The merge patch that gives `shared` every value of `own`. Keys that only `shared` has stay.
 fn difference(shared: &Value, own: &Value) -> Map<String, Value> {
-    let fields = own.as_object().into_iter().flatten();
-    let changed = fields.filter_map(|(key, value)| {
+    let changed = entries(own).filter_map(|(key, value)| {
         let patch = match (&shared[key], value) {
             (before, after) if before == after || after.is_null() => return None,
             (before @ Value::Object(_), Value::Object(_)) => Some(difference(before, value))
@@ -247,7 +245,7 @@ fn difference(shared: &Value, own: &Value) -> Map<String, Value> {
                 .into(),
             _ => value.clone(),
         };
-        Some((key.clone(), patch))
+        Some((key.to_owned(), patch))
     });
     changed.collect()
 }

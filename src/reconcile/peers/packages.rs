@@ -43,7 +43,7 @@ impl Packages {
     ) -> Result<Self, Gap> {
         let refused = |problem: String| {
             let fix = "remove `packages: peers` from cluster.yaml, so that the node gets its binaries from the store";
-            Gap::refusal(problem, fix.to_owned())
+            Gap::refusal(problem, fix)
         };
         let mut versions = peer.all("package");
         versions.retain(|it| NAMES.iter().any(|name| version_of(it, name).is_some()));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use regent_store::oci::api_address;
 
 use super::containerd::{self, CERTS, Containerd};
-use super::facts::Facts;
+use super::facts::{Facts, entries};
 
 /// The `hosts.toml` that applies to registries without one of their own.
 const DEFAULT: &str = "_default";
@@ -42,14 +42,10 @@ impl Registries {
             .rsplit_once(':')
             .map(|(host, port)| format!("{host}_{port}_"));
         let mut names = escaped.as_deref().into_iter().chain([registry, DEFAULT]);
-        let file = containerd::parse(
-            names
-                .find_map(|it| files.get(it))
-                .map_or("", String::as_str),
-        )?;
+        let text = names.find_map(|it| files.get(it));
+        let file = containerd::parse(text.map_or("", String::as_str))?;
         let server = file["server"].as_str().unwrap_or(api_address(registry));
-        let mirrors = file["host"].as_object().into_iter().flatten();
-        let urls = mirrors.map(|(url, _)| url.as_str()).chain([server]);
+        let urls = entries(&file["host"]).map(|(url, _)| url).chain([server]);
         Some(urls.map(place).collect())
     }
 }

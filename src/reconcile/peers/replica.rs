@@ -17,7 +17,7 @@ use super::files::Paths;
 use super::kubelet::Kubelet;
 use super::static_pods::{self, COMPONENTS, Versions, configured_flags, words};
 use super::substitution::{Substitution, has_word, is_own};
-use super::{Cluster, Gap, MANIFESTS, Pair, units};
+use super::{Cluster, Gap, MANIFESTS, Pair, node_object, units};
 use crate::lookup::node_file;
 
 /// The modules of kube-proxy's IPVS mode (`pkg/proxy/ipvs/README.md`), without that of its scheduler.
@@ -50,14 +50,8 @@ impl Replica {
     /// `others` are the facts of further nodes of the peer's role.
     pub(super) fn of(plan: &Plan, pair: &Pair<'_>, cluster: &Cluster, others: &[Facts]) -> Self {
         let mut gaps = Vec::new();
-        let mut nodes = cluster.nodes.iter();
-        let node = nodes.find(|it| it["metadata"]["name"] == pair.peer.name.as_str());
-        let kubelet = Kubelet::of(
-            pair,
-            &cluster.kubelet,
-            node.unwrap_or(&Value::Null),
-            &mut gaps,
-        );
+        let node = node_object(&cluster.nodes, pair.peer).unwrap_or(&Value::Null);
+        let kubelet = Kubelet::of(pair, &cluster.kubelet, node, &mut gaps);
         let same_role = pair.peer.role == pair.node.role;
         let extra_pods = match same_role {
             true => extra_pods::adapted(pair, others, &mut gaps),
@@ -101,7 +95,7 @@ impl Replica {
                     "static pods of {} may keep data in {left}, which is not copied",
                     pair.peer.name
                 ),
-                "if they only read there, mark the volume `readOnly` on that node".to_owned(),
+                "if they only read there, mark the volume `readOnly` on that node",
             ));
         }
         replica
@@ -136,8 +130,7 @@ impl Replica {
         if !theirs.left.is_empty() && self.configures_containerd {
             self.gaps.push(Gap::warning(
                 format!("these containerd settings of {peer} are not copied: {}", theirs.left.join(", ")),
-                "if pods need them, install and configure containerd on the server first; regent then leaves it alone"
-                    .to_owned(),
+                "if pods need them, install and configure containerd on the server first; regent then leaves it alone",
             ));
         }
         if !self.configures_containerd {
@@ -280,7 +273,7 @@ fn address_gaps(pair: &Pair<'_>, component: &str, pod: &Value) -> Vec<Gap> {
             let address = pair.substitution.address_in(value).filter(|_| !is_kubeadms)?;
             return Some(Gap::warning(
                 format!("--{name} of {component} names {address}, another node, and is copied unchanged"),
-                "keep that node, or change the flag before it leaves".to_owned(),
+                "keep that node, or change the flag before it leaves",
             ));
         }
         let address = foreign.iter().find(|it| has_word(value, it))?;
@@ -307,10 +300,8 @@ fn containerd_gap(pair: &Pair<'_>, theirs: &Containerd, own: &Containerd) -> Opt
         .iter()
         .map(|it| format!("the settings for {it}"))
         .collect();
-    if let Some(sandbox) = theirs
-        .sandbox
-        .as_ref()
-        .filter(|_| theirs.sandbox != own.sandbox)
+    if let Some(sandbox) = &theirs.sandbox
+        && theirs.sandbox != own.sandbox
     {
         left.push(format!("the sandbox image {sandbox}"));
     }
@@ -319,13 +310,8 @@ fn containerd_gap(pair: &Pair<'_>, theirs: &Containerd, own: &Containerd) -> Opt
     {
         left.push("a proxy".to_owned());
     }
-    left.extend(
-        theirs
-            .left
-            .iter()
-            .filter(|it| !own.left.contains(it))
-            .cloned(),
-    );
+    let only_theirs = theirs.left.iter().filter(|it| !own.left.contains(it));
+    left.extend(only_theirs.cloned());
     let peer = &pair.peer.name;
     (!left.is_empty()).then(|| {
         Gap::warning(

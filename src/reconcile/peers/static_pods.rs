@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regent_model::config::parse_flag;
 use serde_json::{Value, json};
 
-use super::facts::{items, text};
+use super::facts::{entries, items, text};
 
 /// kubeadm's static pods, each with its section in the `ClusterConfiguration`.
 pub(crate) const COMPONENTS: [(&str, &str); 4] = [
@@ -68,13 +68,12 @@ impl Versions<'_> {
             &["name"],
         );
         // kubeadm finds API servers and etcd members by its annotations.
-        let annotations = self.rendered["metadata"]["annotations"].as_object();
-        for (key, value) in annotations.into_iter().flatten() {
+        for (key, value) in entries(&self.rendered["metadata"]["annotations"]) {
             if pod["metadata"].is_object() && !pod["metadata"]["annotations"].is_object() {
                 pod["metadata"]["annotations"] = json!({});
             }
             if let Some(Value::Object(all)) = pod.pointer_mut("/metadata/annotations") {
-                all.insert(key.clone(), value.clone());
+                all.insert(key.to_owned(), value.clone());
             }
         }
         pod
@@ -139,7 +138,7 @@ pub(super) fn container_words(container: &Value) -> Vec<&str> {
     command.iter().chain(args).map(text).collect()
 }
 
-fn with_name<'a>(words: &[&'a str], name: &str) -> Vec<&'a str> {
+pub(super) fn with_name<'a>(words: &[&'a str], name: &str) -> Vec<&'a str> {
     let has_name = |word: &&str| parse_flag(word).is_some_and(|(other, _)| other == name);
     words.iter().copied().filter(has_name).collect()
 }
@@ -149,8 +148,7 @@ pub(super) fn configured_flags(section: &Value) -> Vec<(String, String)> {
     let flags = &section["extraArgs"];
     let listed = items(flags).iter();
     let listed = listed.map(|flag| (text(&flag["name"]), text(&flag["value"])));
-    let mapped = flags.as_object().into_iter().flatten();
-    let all = listed.chain(mapped.map(|(name, value)| (name.as_str(), text(value))));
+    let all = listed.chain(entries(flags).map(|(name, value)| (name, text(value))));
     all.map(|(name, value)| (name.into(), value.into()))
         .collect()
 }

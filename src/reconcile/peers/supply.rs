@@ -44,10 +44,8 @@ impl PeerCopy {
             let version = text(&cluster.configuration["kubernetesVersion"]);
             let pods = (&self.replica.control_plane, self.node.has_member());
             let listed = kubeadms.as_deref().unwrap_or_default();
-            if let (false, Err(error)) = (
-                add_control_plane(&mut images, pods, version, listed),
-                &kubeadms,
-            ) {
+            let is_as_peer = add_control_plane(&mut images, pods, version, listed);
+            if !is_as_peer && let Err(error) = &kubeadms {
                 gaps.push(Gap::warning(
                     format!("kubeadm cannot list the control plane's images, so the preflight has not checked them: {}", chain(error)),
                     format!("make sure that the server can pull those of Kubernetes {version}"),

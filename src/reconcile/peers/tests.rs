@@ -36,20 +36,8 @@ impl Case {
     /// A peer with these facts, files and static pods. It has kubeadm's other pods too.
     fn new(values: &[&str], files: &[(&str, &str)], pods: &[Value]) -> Self {
         let plain = static_pods::COMPONENTS.map(|(name, _)| pod(name, ""));
-        let path =
-            |pod: &Value| format!("{MANIFESTS}{}.yaml", facts::text(&pod["metadata"]["name"]));
-        let pods: Vec<_> = plain
-            .iter()
-            .chain(pods)
-            .map(|it| (path(it), it.to_string()))
-            .collect();
-        let mut files = files.to_vec();
-        files.extend(
-            pods.iter()
-                .map(|(path, text)| (path.as_str(), text.as_str())),
-        );
         Self {
-            peers: Facts::of(values, &files),
+            peers: Facts::of(values, files).with_pods(MANIFESTS, &[&plain[..], pods].concat()),
             ..Self::default()
         }
     }
@@ -69,6 +57,10 @@ impl Case {
         self.with(|_, replica| replica)
     }
 
+    fn gaps(&self) -> String {
+        described(&self.replica().gaps)
+    }
+
     /// The gaps of a server that meets no requirement, next to a peer that meets all or none.
     fn unmet(
         &self,
@@ -83,18 +75,10 @@ impl Case {
 
     /// The pods of the new node, on which kubeadm renders these.
     fn merged(&self, rendered: &[Value]) -> Vec<MergedPod> {
-        let name = |pod: &Value| format!("{}.yaml", facts::text(&pod["metadata"]["name"]));
-        let texts: Vec<_> = rendered
-            .iter()
-            .map(|it| (name(it), it.to_string()))
-            .collect();
-        let files: Vec<_> = texts
-            .iter()
-            .map(|(name, text)| (&**name, &**text))
-            .collect();
+        let rendered = Facts::default().with_pods("", rendered);
         let configuration = &self.cluster.configuration;
         self.replica()
-            .merged_pods(&Facts::of(&[], &files), configuration, |_| BTreeSet::new())
+            .merged_pods(&rendered, configuration, |_| BTreeSet::new())
     }
 }
 
@@ -168,7 +152,7 @@ fn a_peers_address_in_a_flag_is_adapted() {
         "--listen-metrics-urls=http://192.0.2.12:2381"
     );
     assert!(pods[0].patch.is_some());
-    let gaps = described(&case.replica().gaps);
+    let gaps = case.gaps();
     assert_contains(
         &gaps,
         "refused: --bind-address of kube-apiserver listens on 10.0.0.11",
@@ -379,9 +363,8 @@ fn kube_vip_gets_the_servers_interface() {
         case("eth0").replica().extra_pods[0].pod,
         vip("ens3", "admin.conf")
     );
-    assert!(
-        described(&case("eth1").replica().gaps).starts_with("refused: the static pod kube-vip")
-    );
+    let gaps = case("eth1").gaps();
+    assert!(gaps.starts_with("refused: the static pod kube-vip"));
     let others = vec![Facts::of(
         &["manifest /etc/kubernetes/manifests/etcd.yaml"],
         &[],
@@ -421,9 +404,8 @@ fn kubelet_gets_the_peers_edits_and_its_own_addresses() {
         ["fd00::11", "192.0.2.11"].map(|it| json!({ "type": "InternalIP", "address": it }));
     case.cluster.nodes =
         vec![json!({ "metadata": { "name": "server1" }, "status": { "addresses": addresses } })];
-    assert!(
-        described(&case.replica().gaps).contains("refused: the Node server1 has an IPv6 address")
-    );
+    let gaps = case.gaps();
+    assert_contains(&gaps, "refused: the Node server1 has an IPv6 address");
     case.own = Facts::of(&["address6 fd00::12"], &[]);
     let replica = case.replica();
     assert_eq!(

@@ -91,7 +91,7 @@ pub(super) fn files(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Vec<(St
                 pair.peer.name,
                 Vec::from_iter(left).join(", ")
             ),
-            "if the node needs them, add a drop-in on its server".to_owned(),
+            "if the node needs them, add a drop-in on its server",
         ));
     }
     if !of_unit.is_empty() || !of_service.is_empty() {
