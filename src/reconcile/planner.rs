@@ -159,7 +159,7 @@ fn await_kubeadm(facts: &Facts<'_>, next: &mut Next) {
     let busy = facts.nodes().filter(|node| facts.at(node, Stage::Busy));
     next.act_on(busy, Action::Await);
     // kubeadm may be waiting for the API at the control plane endpoint.
-    if let (Some(ca), false) = (facts.authority(), next.actions.is_empty()) {
+    if let (Some(ca), false) = (facts.authority, next.actions.is_empty()) {
         balance(facts, ca, next);
     }
 }
@@ -175,10 +175,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     // External etcd nodes go first: they hold the API servers' client certificate for etcd.
     let etcd_first = facts.with(NodeRole::Etcd).any(has_expired);
     for node in facts.nodes().filter(|node| facts.at(node, Stage::Whole)) {
-        if facts
-            .guest(node)
-            .is_some_and(|guest| !guest.kubelet || guest.pinned)
-        {
+        if facts.shows(node, |guest| !guest.kubelet || guest.pinned) {
             next.actions.push(Action::Kubelet(node.name.clone()));
         }
         match node.role {
@@ -195,7 +192,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     control_plane::repair_members(facts, next);
     external::repair_api_servers(facts, next);
     leave::remove_unplanned(facts, next);
-    let (Some(api), Some(_)) = (facts.observed.api.seen(), facts.authority()) else {
+    let (Some(api), Some(_)) = (facts.observed.api.seen(), facts.authority) else {
         // An incomplete worker has nothing worth keeping.
         let workers = facts.with(NodeRole::Worker);
         for node in workers.filter(|node| facts.at(node, Stage::Partial)) {
@@ -236,10 +233,8 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
     if joining {
         // If a node could not leave, the others still have their old files, which do not list the joining node.
         let old = facts.nodes().filter(|node| {
-            let guest = facts
-                .guest(node)
-                .filter(|_| node.kind().is_installed_by_regent());
-            guest.is_some_and(|guest| !guest.has_files_of(node))
+            node.kind().is_installed_by_regent()
+                && facts.shows(node, |guest| !guest.has_files_of(node))
         });
         next.act_on(old, Action::Configure);
         if !next.actions.is_empty() {
@@ -249,7 +244,7 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
     if joining && !facts.observed.run.connected {
         next.actions.push(Action::Connectivity);
     }
-    let Some(ca) = facts.authority() else {
+    let Some(ca) = facts.authority else {
         if !next.refusals.is_empty() || facts.data_may_be_hidden() {
             return;
         }
@@ -285,7 +280,7 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
         return;
     };
     let trusted = match &observed.kubeconfig {
-        Kubeconfig::Usable { ca } => Some(ca.as_str()) == facts.authority(),
+        Kubeconfig::Usable { ca } => Some(ca.as_str()) == facts.authority,
         Kubeconfig::Missing | Kubeconfig::Unusable(_) => false,
     };
     match observed.api.seen() {
@@ -352,9 +347,7 @@ fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
 
 /// Renews expiring certificates, waits for health, upgrades in place, and applies add-ons and manifests.
 fn finish(facts: &Facts<'_>, next: &mut Next) {
-    let Facts {
-        wanted, observed, ..
-    } = facts;
+    let (wanted, observed) = (facts.wanted, facts.observed);
     if !next.refusals.is_empty() {
         return;
     }
@@ -362,10 +355,8 @@ fn finish(facts: &Facts<'_>, next: &mut Next) {
     // certificates expire on the same day.
     let mut nodes = facts.nodes().filter(|node| node.role != NodeRole::Worker);
     let expiring = nodes.find(|node| {
-        let guest = facts.guest(node);
         !observed.run.renewed.contains(&node.name)
-            && !observed.run.given_up.contains(&node.name)
-            && guest.is_some_and(|guest| guest.ending().next().is_some())
+            && facts.shows(node, |guest| guest.ending().next().is_some())
     });
     if let Some(node) = expiring.filter(|_| observed.serves()) {
         next.actions.push(Action::Renew(node.name.clone()));

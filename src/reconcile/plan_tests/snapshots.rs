@@ -5,6 +5,8 @@ use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::render::files;
 use regent_model::plan::*;
 
+use crate::fixture::assert_contains;
+
 fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
     spec.control_plane.count = control_plane;
@@ -14,6 +16,10 @@ fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
 
 fn plan(spec: &ClusterSpec) -> Plan {
     derive::plan(spec, Driver::Lxc, ReferencedFiles::default())
+}
+
+fn on_qemu(spec: &ClusterSpec) -> Plan {
+    derive::plan(spec, Driver::Qemu, ReferencedFiles::default())
 }
 
 fn steps(plan: &Plan) -> Vec<String> {
@@ -131,11 +137,7 @@ fn load_balancers_on_the_control_plane() {
     let alone = plan(&beside);
     let keepalived = |file: &&PlannedFile| file.path.ends_with("keepalived.conf");
     let config = alone.nodes[0].files.iter().find(keepalived).unwrap();
-    assert!(
-        config.content.contains("state MASTER"),
-        "{}",
-        config.content
-    );
+    assert_contains(&config.content, "state MASTER");
 }
 
 #[test]
@@ -164,10 +166,7 @@ fn extra_kubeadm_settings() {
 
 #[test]
 fn virtual_machines_ignore_other_preflight_errors() {
-    review(
-        "qemu-1+0",
-        &derive::plan(&spec(1, 0), Driver::Qemu, ReferencedFiles::default()),
-    );
+    review("qemu-1+0", &on_qemu(&spec(1, 0)));
 }
 
 /// VM-MOUNTS.
@@ -175,7 +174,7 @@ fn virtual_machines_ignore_other_preflight_errors() {
 fn a_virtual_machine_gets_its_mounts_through_one_share() {
     let text = "apiVersion: regent/v1\nname: demo\nhypervisor: {driver: qemu}\nmounts: [/src:/src, '/data:/my data:ro']";
     let loaded = regent_model::config::load(text, "cluster.yaml", &Default::default()).unwrap();
-    let plan = derive::plan(&loaded.spec, Driver::Qemu, ReferencedFiles::default());
+    let plan = on_qemu(&loaded.spec);
     let mut files = files_of(&plan).into_iter();
     let (_, domain) = files
         .find(|(path, _)| path.starts_with("libvirt") && path.as_str().contains("w1"))
@@ -189,7 +188,7 @@ fn a_virtual_machine_gets_its_mounts_through_one_share() {
 fn slowed_machines_are_emulated_and_keep_their_date() {
     let mut slowed = spec(1, 0);
     slowed.hypervisor.slowdown = 20;
-    let plan = derive::plan(&slowed, Driver::Qemu, ReferencedFiles::default());
+    let plan = on_qemu(&slowed);
     let files: String = files_of(&plan)
         .into_iter()
         .filter(|(path, _)| path.as_str().contains("m1"))
@@ -207,7 +206,7 @@ fn slowed_machines_are_emulated_and_keep_their_date() {
 fn on_another_host_files_are_volumes() {
     let mut remote = spec(1, 0);
     remote.hypervisor.connect = "qemu+ssh://root@host/system".parse().unwrap();
-    let plan = derive::plan(&remote, Driver::Qemu, ReferencedFiles::default());
+    let plan = on_qemu(&remote);
     let files: String = files_of(&plan)
         .into_iter()
         .filter(|(path, _)| path.starts_with("libvirt"))
@@ -237,8 +236,7 @@ fn kubelet_flags_override_an_adopted_cluster_configuration() {
 /// shares its host's kernel.
 #[test]
 fn driver_changes_only_its_own_files() {
-    let [lxc, qemu] = [Driver::Lxc, Driver::Qemu]
-        .map(|driver| derive::plan(&spec(3, 2), driver, ReferencedFiles::default()));
+    let (lxc, qemu) = (plan(&spec(3, 2)), on_qemu(&spec(3, 2)));
     let drivers_own = |path: &str| {
         path.starts_with("libvirt/") && path != "libvirt/network.xml" || path.contains("/kubeadm-")
     };
@@ -251,14 +249,9 @@ fn driver_changes_only_its_own_files() {
         qemu
     );
     let (ours, theirs) = (files_of(&lxc), files_of(&qemu));
-    let paths = |files: &[(camino::Utf8PathBuf, String)]| {
-        files
-            .iter()
-            .map(|(path, _)| path.clone())
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(paths(&ours), paths(&theirs));
-    for ((path, ours), (_, theirs)) in ours.iter().zip(&theirs) {
+    assert_eq!(ours.len(), theirs.len());
+    for ((path, ours), (their_path, theirs)) in ours.iter().zip(&theirs) {
+        assert_eq!(path, their_path);
         assert_eq!(ours != theirs, drivers_own(path.as_str()), "{path}");
     }
 }

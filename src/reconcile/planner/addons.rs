@@ -35,15 +35,9 @@ mod tests {
     use regent_model::fixture::planned;
     use regent_model::plan::Plan;
 
-    use super::super::{after_up, before_up, next, preview};
+    use super::super::{after_up, before_up, next};
     use super::*;
-    use crate::fixture::strings;
-    use crate::observe::state::ObservedState;
-
-    fn rounds(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Vec<String> {
-        let rounds = preview(wanted, recorded, observed).into_iter();
-        rounds.map(|round| strings(round).join(", ")).collect()
-    }
+    use crate::planner::fixture::rounds;
 
     fn with_storage(on: bool) -> Plan {
         planned(|spec| {

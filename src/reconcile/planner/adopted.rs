@@ -116,8 +116,8 @@ mod tests {
     use super::*;
     use crate::fixture::{api, assert_contains};
     use crate::planner::fixture::{
-        blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with, refusals,
-        remove_file,
+        blank, change, cluster, delete_node, forget_member, name, no_answers, no_quorum, plan_with,
+        refusals, remove_file, take_out,
     };
     use crate::planner::{next, steps};
 
@@ -186,9 +186,7 @@ mod tests {
     fn servers_join_concurrently_and_lab_nodes_sequentially() {
         let (mut plan, mut observed) = adopted("m1");
         for node in ["m2", "m3"] {
-            blank(&mut observed, node);
-            forget_member(&mut observed, &plan, node);
-            delete_node(&mut observed, node);
+            take_out(&mut observed, &plan, node);
         }
         observed.run.connected = true;
         let joins = |plan: &Plan| next(plan, Some(plan), &observed).actions;
@@ -314,8 +312,7 @@ mod tests {
     #[test]
     fn a_revived_member_is_waited_for() {
         let (plan, mut observed) = cluster(1, 0);
-        no_quorum(&mut observed);
-        observed.etcd = Default::default();
+        no_answers(&mut observed);
         (observed.run.lost, observed.run.waited) = ([name("server2")].into(), true);
         let revive = Action::Revive(name("m1"));
         assert_eq!(

@@ -31,10 +31,6 @@ impl<'a> Facts<'a> {
 
     /// The fingerprint of the cluster's CA: the one that the lab's kubeconfig trusts if a node has it, or else the one
     /// that the nodes show beyond doubt.
-    pub(super) fn authority(&self) -> Option<&'a str> {
-        self.authority
-    }
-
     pub(super) fn find_authority(&self) -> Option<&'a str> {
         if let Some(trusted) = self.trusted_ca_on_nodes() {
             return Some(trusted);
@@ -124,7 +120,7 @@ impl<'a> Facts<'a> {
 
     /// Whether `regent rotate ca` is unfinished, so that some nodes may have the new CA and others the old one.
     pub(super) fn find_rotation(&self) -> bool {
-        let rotating = |node| self.guest(node).is_some_and(|guest| guest.rotating);
+        let rotating = |node| self.shows(node, |guest| guest.rotating);
         !self.observed.run.rotated && self.wanted.nodes.iter().any(rotating)
     }
 
@@ -135,7 +131,7 @@ impl<'a> Facts<'a> {
             return false;
         }
         let own = self.guest(node).and_then(|guest| guest.ca.as_deref());
-        let cluster = self.authority().or(self.observed.trusted.as_deref());
+        let cluster = self.authority.or(self.observed.trusted.as_deref());
         own.is_some_and(|own| cluster.is_some_and(|cluster| own != cluster))
     }
 
@@ -159,7 +155,7 @@ pub(super) fn fetch_own_kubeconfig(facts: &Facts<'_>, next: &mut Next) {
 /// Refuses if nothing shows which of two clusters is the lab's. The user must decide, because the other cluster's nodes
 /// would be reset.
 pub(super) fn refuse_ambiguous_cluster(facts: &Facts<'_>, next: &mut Next) {
-    if facts.authority().is_some() || !facts.is_ambiguous() {
+    if facts.authority.is_some() || !facts.is_ambiguous() {
         return;
     }
     let mut clusters: Vec<_> = facts
@@ -177,9 +173,7 @@ pub(super) fn refuse_ambiguous_cluster(facts: &Facts<'_>, next: &mut Next) {
 /// Makes every node trust the new CA, because joining nodes get certificates from that CA only. This restarts an
 /// external etcd's members one at a time, so it waits while one is missing. No node joins etcd before then anyway.
 pub(super) fn finish_rotation(facts: &Facts<'_>, next: &mut Next) {
-    let Facts {
-        wanted, observed, ..
-    } = facts;
+    let (wanted, observed) = (facts.wanted, facts.observed);
     let external_etcd = wanted.nodes_with(NodeRole::Etcd).next().is_some();
     let all_answer = !external_etcd || observed.etcd.silent().is_empty();
     if observed.api.seen().is_some() && all_answer && facts.rotating {

@@ -7,11 +7,7 @@ use super::{Action, Facts, Next};
 pub(super) fn balance(facts: &Facts<'_>, ca: &str, next: &mut Next) {
     // The CA is copied from a control-plane node.
     let mut control_plane = facts.wanted.control_plane();
-    let has = |node| {
-        facts
-            .guest(node)
-            .is_some_and(|guest| guest.ca.as_deref() == Some(ca))
-    };
+    let has = |node| facts.shows(node, |guest| guest.ca.as_deref() == Some(ca));
     if !control_plane.any(has) {
         return;
     }

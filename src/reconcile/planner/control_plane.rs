@@ -18,7 +18,7 @@ pub(super) fn repair_members(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
     let mut foreign = facts.etcd_nodes().filter(|node| facts.is_foreign(node));
     // Condition 7: the members that answer may be another cluster's, while the lab's own are unreachable.
-    if etcd.members.is_some() && facts.authority().is_none() && foreign.next().is_some() {
+    if etcd.members.is_some() && facts.authority.is_none() && foreign.next().is_some() {
         return;
     }
     let holders: Vec<_> = facts
@@ -64,7 +64,7 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
     }
     let partial = facts.etcd_nodes();
     for node in partial.filter(|node| facts.at(node, Stage::Partial)) {
-        let data = facts.guest(node).is_some_and(|guest| guest.kubeadm.data);
+        let data = facts.shows(node, |guest| guest.kubeadm.data);
         match data {
             // The other cluster was created by hand, and its data may be what the user wants.
             true => next.refuse(RefusalKind::OnlyOtherClustersData { node: &node.name }),
@@ -269,7 +269,7 @@ fn unplanned<'a>(facts: &Facts<'a>) -> Option<(NodeName, &'a Member)> {
 /// Whether every node of a role answers and has no etcd data, so that a new cluster may be created (condition 4).
 pub(super) fn without_data(facts: &Facts<'_>, role: NodeRole) -> bool {
     let mut nodes = facts.wanted.nodes_with(role);
-    nodes.all(|node| facts.guest(node).is_some_and(|guest| !guest.kubeadm.data))
+    nodes.all(|node| facts.shows(node, |guest| !guest.kubeadm.data))
 }
 
 /// The node for the first `kubeadm init`: the one that has the CA.
@@ -277,7 +277,7 @@ pub(super) fn first(facts: &Facts<'_>) -> Option<NodeName> {
     if !without_data(facts, NodeRole::ControlPlane) {
         return None;
     }
-    let with_ca = |node: &&NodePlan| facts.guest(node).is_some_and(|guest| guest.ca.is_some());
+    let with_ca = |node: &&NodePlan| facts.shows(node, |guest| guest.ca.is_some());
     Some(facts.control_plane().find(with_ca)?.name.clone())
 }
 

@@ -14,10 +14,8 @@ use crate::observe::state::Stage;
 
 /// Refuses a return to a single node's address once etcd has a second member: clients may depend on the other node.
 pub(super) fn refuse_removal(facts: &Facts<'_>, next: &mut Next) {
-    let Facts {
-        wanted, observed, ..
-    } = facts;
-    let others = observed.etcd.unplanned(&[*wanted]).into_iter();
+    let (wanted, observed) = (facts.wanted, facts.observed);
+    let others = observed.etcd.unplanned(&[wanted]).into_iter();
     let others: Vec<_> = others.map(|member| member.name.as_str()).collect();
     let moved = facts
         .control_plane()
@@ -43,11 +41,7 @@ pub(super) fn switch_control_plane(facts: &Facts<'_>, next: &mut Next) {
             return;
         }
     }
-    let joined = || {
-        facts
-            .control_plane()
-            .filter(|node| facts.at(node, Stage::Whole) && !facts.is_foreign(node))
-    };
+    let joined = || facts.control_plane().filter(|node| facts.has_joined(node));
     let wanted = certificate_names(facts.wanted);
     for node in joined() {
         let names = facts.guest(node).and_then(|guest| guest.sans.as_ref());
@@ -64,11 +58,7 @@ pub(super) fn switch_control_plane(facts: &Facts<'_>, next: &mut Next) {
     }
     // No client is switched to load balancers that do not answer. The action itself checks an external load balancer.
     let mut balancers = facts.wanted.load_balancers().peekable();
-    let balanced = |node| {
-        facts
-            .guest(node)
-            .is_some_and(|guest| guest.balancing.is_some())
-    };
+    let balanced = |node| facts.shows(node, |guest| guest.balancing.is_some());
     let served = balancers.peek().is_none() || balancers.any(balanced);
     // One node at a time, as for workers: a kubelet that used the old address is restarted.
     match joined().find(|node| !uses_endpoint(facts, node)) {
@@ -103,8 +93,7 @@ fn failed_before_switch<'a>(facts: &Facts<'a>) -> Option<&'a NodePlan> {
     let mut control_plane = facts.wanted.control_plane();
     control_plane.find(|node| {
         let given_up = facts.observed.run.given_up.contains(&node.name);
-        let joined = facts.at(node, Stage::Whole) && !facts.is_foreign(node);
-        given_up && joined && !uses_endpoint(facts, node)
+        given_up && facts.has_joined(node) && !uses_endpoint(facts, node)
     })
 }
 
@@ -156,7 +145,7 @@ fn uses_endpoint(facts: &Facts<'_>, node: &NodePlan) -> bool {
 fn resolves_to_old_node(facts: &Facts<'_>, node: &NodePlan) -> bool {
     let old = before(facts).map(|plan| plan.network.endpoint);
     let old = old.filter(|old| *old != node.address);
-    old.is_some() && facts.guest(node).is_some_and(|guest| guest.place == old)
+    old.is_some() && facts.shows(node, |guest| guest.place == old)
 }
 
 /// The names in an API server's certificate, spelled as they are read back. kubeadm adds an external load balancer's

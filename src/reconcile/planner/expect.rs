@@ -195,8 +195,7 @@ impl ObservedState {
             Action::Endpoint => self.api_mut().endpoint = Named::of(wanted),
             Action::Configuration => self.api_mut().told = KubeadmSettings::of(wanted).ok(),
             Action::Upgrade(node) => {
-                let mut nodes = self.api_mut().nodes.iter_mut();
-                if let Some(known) = nodes.find(|known| known.name == node.as_str()) {
+                if let Some(known) = self.node_mut(node) {
                     known.kubelet = wanted.kubernetes.tag();
                     known.leaving = Some(Leaving::Draining);
                 }
@@ -230,10 +229,7 @@ impl ObservedState {
                 self.known(wanted, node, matches!(action, Action::Mark(_)));
             }
             Action::Label(node) => {
-                let planned = wanted.node(node);
-                let mut nodes = self.api_mut().nodes.iter_mut();
-                let known = nodes.find(|known| known.name == node.as_str());
-                if let Some((known, planned)) = known.zip(planned) {
+                if let Some((known, planned)) = self.node_mut(node).zip(wanted.node(node)) {
                     known.bear(planned);
                 }
             }
@@ -251,10 +247,8 @@ impl ObservedState {
     }
 
     fn guest_mut(&mut self, node: &NodeName) -> &mut NodeObservation {
-        let inside = self
-            .nodes
-            .entry(node.clone())
-            .or_insert_with(|| Inside::Answers(Box::default()));
+        let silent = Inside::Silent(String::new());
+        let inside = self.nodes.entry(node.clone()).or_insert(silent);
         if matches!(inside, Inside::Silent(_)) {
             *inside = Inside::Answers(Box::default());
         }
@@ -275,14 +269,14 @@ impl ObservedState {
     }
 
     fn leaves(&mut self, node: &NodeName, leaving: Option<Leaving>) {
-        let mut nodes = self.api_mut().nodes.iter_mut();
-        if let Some(known) = nodes.find(|known| known.name == node.as_str()) {
+        if let Some(known) = self.node_mut(node) {
             known.leaving = leaving;
         }
     }
 
-    fn api_answers(&mut self) {
-        self.api_mut().ready = true;
+    fn node_mut(&mut self, node: &NodeName) -> Option<&mut NodeStatus> {
+        let mut nodes = self.api_mut().nodes.iter_mut();
+        nodes.find(|known| known.name == node.as_str())
     }
 
     /// Predicts what a silent API will show: the joined nodes and the applied manifests.
@@ -300,7 +294,7 @@ impl ObservedState {
         api.manifests = Some(fingerprint::of_manifests(&wanted.manifests));
         api.install_addons(wanted);
         api.endpoint = Named::of(wanted);
-        self.api_answers();
+        api.ready = true;
     }
 
     /// The cluster's CA: the one that the lab trusts if a node has it, or else the first one found.
@@ -388,7 +382,7 @@ impl ObservedState {
             }
             self.known(wanted, node, control_plane);
         }
-        self.api_answers();
+        self.api_mut().ready = true;
     }
 
     /// Adds a Node. [`Self::expect_all`] drops an earlier one of the same name.
@@ -432,10 +426,7 @@ impl ObservedState {
             term: 2,
             revision: 1,
             raft_index: 1,
-            learner: false,
-            version: String::new(),
-            errors: Vec::new(),
-            size: 0,
+            ..MemberStatus::default()
         };
         self.etcd.statuses.insert(node.name.clone(), status);
     }
@@ -461,10 +452,7 @@ impl ObservedState {
                 self.votes(node);
             }
         }
-        let voters = self.etcd.voters();
-        let answering = voters.clone().filter(|member| self.etcd.answers(member));
-        let enough = answering.count() > voters.count() / 2;
-        self.etcd.quorum = enough || self.run.lost.is_empty();
+        self.etcd.quorum = self.etcd.can_agree() || self.run.lost.is_empty();
     }
 }
 

@@ -30,16 +30,11 @@ pub(super) fn await_existing(facts: &Facts<'_>, next: &mut Next) {
 pub(super) fn repair_api_servers(facts: &Facts<'_>, next: &mut Next) {
     let servers = || facts.control_plane().filter(|node| node.external_etcd);
     let has_keys = |node: &NodePlan| {
-        let guest = facts.guest(node);
-        guest.is_some_and(|guest| guest.kubeadm.restorable(node)) && !facts.is_foreign(node)
+        facts.shows(node, |guest| guest.kubeadm.restorable(node)) && !facts.is_foreign(node)
     };
     let lost =
         servers().next().is_some() && !facts.data_may_be_hidden() && !servers().any(has_keys);
-    if let Some(evidence) = facts
-        .evidence()
-        .or_else(|| evidence_of_writes(facts))
-        .filter(|_| lost)
-    {
+    if lost && let Some(evidence) = facts.evidence().or_else(|| evidence_of_writes(facts)) {
         let lost = RefusalKind::ClusterKeysLost {
             evidence: &evidence,
         };
@@ -47,7 +42,6 @@ pub(super) fn repair_api_servers(facts: &Facts<'_>, next: &mut Next) {
             .push(leave::refuse_unlisted_data(facts).unwrap_or_else(|| lost.into()));
         return;
     }
-    let api = facts.observed.api.seen();
     for node in servers() {
         let name = node.name.clone();
         match facts.observed.stage(node) {
@@ -60,7 +54,7 @@ pub(super) fn repair_api_servers(facts: &Facts<'_>, next: &mut Next) {
             Some(Stage::Partial) if facts.healthy_control_plane().is_some() || lost => {
                 next.reset(node, ResetReason::KeysMissing);
             }
-            Some(Stage::Blank) if api.is_some_and(|api| api.node(&name).is_some()) => {
+            Some(Stage::Blank) if facts.api_node(&name).is_some() => {
                 next.actions.push(Action::DeleteNode(name));
             }
             _ => {}

@@ -73,6 +73,16 @@ impl<'a> Facts<'a> {
         self.observed.guest(&node.name)
     }
 
+    /// Whether a node answers, and its state passes a test.
+    pub(super) fn shows(&self, node: &NodePlan, test: impl Fn(&NodeObservation) -> bool) -> bool {
+        self.guest(node).is_some_and(test)
+    }
+
+    /// Whether a node has fully joined this cluster.
+    pub(super) fn has_joined(&self, node: &NodePlan) -> bool {
+        self.at(node, Stage::Whole) && !self.is_foreign(node)
+    }
+
     pub(super) fn at(&self, node: &NodePlan, stage: Stage) -> bool {
         self.observed.stage(node) == Some(stage)
     }
@@ -84,17 +94,14 @@ impl<'a> Facts<'a> {
 
     /// Whether a node has data of this cluster's etcd.
     pub(super) fn has_etcd_data(&self, node: &NodePlan) -> bool {
-        let data = self.guest(node).is_some_and(|guest| guest.kubeadm.data);
+        let data = self.shows(node, |guest| guest.kubeadm.data);
         node.has_member() && data && !self.is_foreign(node)
     }
 
     /// A control-plane node that actions can work through: fully joined, and a voting member if etcd is stacked.
     pub(super) fn healthy_control_plane(&self) -> Option<&'a NodePlan> {
         let mut nodes = self.control_plane();
-        nodes.find(|node| {
-            let joined = self.at(node, Stage::Whole) && !self.is_foreign(node);
-            joined && (node.external_etcd || self.votes(node))
-        })
+        nodes.find(|node| self.has_joined(node) && (node.external_etcd || self.votes(node)))
     }
 
     /// The node in the recorded plan.

@@ -9,7 +9,8 @@ use regent_model::plan::Plan;
 use regent_model::plan::derive::{self, ReferencedFiles};
 
 use super::{Action, Next, after_up, next, preview};
-use crate::fixture::{api, guest};
+use crate::fingerprint;
+use crate::fixture::{api, assert_contains, guest, strings};
 use crate::observe::state::{Api, Inside, NodeObservation, ObservedState};
 
 pub(super) fn planned(control_plane: u8, workers: u8) -> Plan {
@@ -28,14 +29,11 @@ pub(super) fn plan_with_etcd(etcd: u8, control_plane: u8, workers: u8) -> Plan {
 pub(super) fn plan_with(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
     change(&mut spec);
-    derive::plan(
-        &spec,
-        Driver::Lxc,
-        ReferencedFiles {
-            manifests: vec![("10-app.yaml".to_owned(), "kind: ConfigMap".to_owned())],
-            ..ReferencedFiles::default()
-        },
-    )
+    let files = ReferencedFiles {
+        manifests: vec![("10-app.yaml".to_owned(), "kind: ConfigMap".to_owned())],
+        ..ReferencedFiles::default()
+    };
+    derive::plan(&spec, Driver::Lxc, files)
 }
 
 pub(super) fn name(node: &str) -> NodeName {
@@ -120,6 +118,26 @@ pub(super) fn no_quorum(observed: &mut ObservedState) {
     observed.api = Api::Silent("no answer".to_owned());
 }
 
+/// Neither the API nor any etcd member answers.
+pub(super) fn no_answers(observed: &mut ObservedState) {
+    observed.etcd = Default::default();
+    no_quorum(observed);
+}
+
+/// Resets a control-plane node, and removes its member and its Node.
+pub(super) fn take_out(observed: &mut ObservedState, plan: &Plan, node: &str) {
+    blank(observed, node);
+    forget_member(observed, plan, node);
+    delete_node(observed, node);
+}
+
+/// Gives every node its planned files.
+pub(super) fn configured(observed: &mut ObservedState, wanted: &Plan) {
+    for node in &wanted.nodes {
+        guest(observed, node.name.as_str()).configured = Some(fingerprint::of_node(node));
+    }
+}
+
 /// Every action until the cluster matches the plan, one per line.
 pub(super) fn all_actions(plan: &Plan, observed: &ObservedState) -> Vec<String> {
     let rounds = preview(plan, None, observed);
@@ -132,12 +150,11 @@ pub(super) fn all_actions(plan: &Plan, observed: &ObservedState) -> Vec<String> 
         Next::default(),
         "the way ends elsewhere: {rounds:?}"
     );
-    rounds.concat().iter().map(ToString::to_string).collect()
+    strings(rounds.concat())
 }
 
 pub(super) fn actions(plan: &Plan, observed: &ObservedState) -> Vec<String> {
-    let next = next(plan, None, observed);
-    next.actions.iter().map(ToString::to_string).collect()
+    strings(next(plan, None, observed).actions)
 }
 
 pub(super) fn refusals(plan: &Plan, observed: &ObservedState) -> Vec<String> {
@@ -147,14 +164,40 @@ pub(super) fn refusals(plan: &Plan, observed: &ObservedState) -> Vec<String> {
         [],
         "nothing is done where something is refused"
     );
-    next.refusals.iter().map(ToString::to_string).collect()
+    strings(next.refusals)
+}
+
+/// Asserts that nothing is done, and that the first refusal has these words. Returns that refusal.
+#[track_caller]
+pub(super) fn assert_refused(plan: &Plan, observed: &ObservedState, words: &str) -> String {
+    let first = refusals(plan, observed).remove(0);
+    assert_contains(&first, words);
+    first
+}
+
+/// Asserts that a control-plane node joins again, after these actions on it.
+#[track_caller]
+pub(super) fn assert_rejoins(plan: &Plan, observed: &ObservedState, node: &str, first: &[&str]) {
+    let mut expected = strings(first.iter().map(|action| format!("{action} {node}")));
+    let join = format!("join control plane {node}");
+    expected.extend(strings(["connectivity", &join, "settle"]));
+    assert_eq!(all_actions(plan, observed), expected);
+}
+
+/// The preview, with each round's actions on one line.
+pub(super) fn rounds(
+    plan: &Plan,
+    recorded: Option<&Plan>,
+    observed: &ObservedState,
+) -> Vec<String> {
+    let rounds = preview(plan, recorded, observed).into_iter();
+    rounds.map(|round| strings(round).join(", ")).collect()
 }
 
 pub(super) fn assert_snapshot(name: &str, rounds: &[Vec<Action>]) {
     let mut text = String::new();
     for (number, actions) in rounds.iter().enumerate() {
-        let actions: Vec<String> = actions.iter().map(ToString::to_string).collect();
-        let _ = writeln!(text, "{:2}. {}", number + 1, actions.join(", "));
+        let _ = writeln!(text, "{:2}. {}", number + 1, strings(actions).join(", "));
     }
     let mut settings = insta::Settings::clone_current();
     settings.set_snapshot_path(concat!(env!("CARGO_MANIFEST_DIR"), "/../../snapshots"));

@@ -41,22 +41,15 @@ pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
 
 #[cfg(test)]
 mod tests {
-    use regent_model::plan::Plan;
-
     use crate::observe::state::ObservedState;
-    use crate::planner::fixture::{name, planned};
-    use crate::planner::{Action, next, preview};
-
-    fn rounds(plan: &Plan) -> Vec<String> {
-        let rounds = preview(plan, None, &ObservedState::default()).into_iter();
-        let names = rounds.map(|round| round.iter().map(ToString::to_string).collect());
-        names.map(|names: Vec<_>| names.join(", ")).collect()
-    }
+    use crate::planner::fixture::{name, planned, rounds};
+    use crate::planner::{Action, next};
 
     #[test]
     fn most_workers_of_a_large_lab_boot_next_to_init() {
+        let empty = ObservedState::default();
         assert_eq!(
-            rounds(&planned(1, 5)),
+            rounds(&planned(1, 5), None, &empty),
             [
                 "start lb1, start m1, start w1, start w2",
                 "configure lb1, configure m1, configure w1, configure w2",
@@ -69,7 +62,7 @@ mod tests {
                 "manifests",
             ]
         );
-        assert!(rounds(&planned(1, 4))[0].ends_with("start w4"));
+        assert!(rounds(&planned(1, 4), None, &empty)[0].ends_with("start w4"));
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(super) fn remove_recorded(facts: &Facts<'_>, next: &mut Next) {
         return;
     }
     // First the load balancers stop sending requests to the leaving nodes.
-    if let Some(ca) = facts.authority() {
+    if let Some(ca) = facts.authority {
         balance(facts, ca, next);
     }
     // The others keep their old files for now, so a new peer would hear no VRRP message and take the address too.

@@ -65,13 +65,8 @@ pub(super) fn recover(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan])
     }
     let silent = voters.iter().filter(|(_, member)| !etcd.answers(member));
     let silent: Vec<_> = silent.map(|(name, _)| *name).collect();
-    continue_without(
-        facts,
-        next,
-        holders,
-        &silent,
-        QuorumLoss::MembersSilent(&silent),
-    );
+    let loss = QuorumLoss::MembersSilent(&silent);
+    continue_without(facts, next, holders, &silent, loss);
 }
 
 /// Nodes in no plan that may run the missing members. An unfinished `up` created them. If no member list is available,

@@ -70,34 +70,27 @@ fn assert_healthy(model: &Model) {
     assert_eq!(up(model).unwrap(), Outcome::Unchanged);
 }
 
+/// Asserts that `up` finishes after a kill at this place.
+fn assert_resumes(model: &Model, place: &str) {
+    if let Err(error) = resume(model) {
+        panic!("killed at {place}: {error:?}\n{}", model.trace());
+    }
+}
+
 /// Kills `up` at every point, alone or together with the action's node. The next run must reach the same result as an
 /// undisturbed one.
 fn assert_killed_anywhere(begun: &Model) {
     for (place, model) in killed_anywhere(begun) {
-        let result = resume(&model);
-        assert!(
-            result.is_ok(),
-            "killed at {place}: {result:?}\n{}",
-            model.trace()
-        );
+        assert_resumes(&model, &place);
     }
 }
 
 /// Like [`assert_killed_anywhere`], and also with a rollback to the plan `before`.
 fn assert_killed_anywhere_or_rolled_back(begun: &Model, before: &Plan) {
-    for (place, left) in killed_anywhere(begun) {
-        for rolled_back in [false, true] {
-            let mut model = left.clone();
-            if rolled_back {
-                model.plan = before.clone();
-            }
-            let result = resume(&model);
-            assert!(
-                result.is_ok(),
-                "killed at {place}, taken back {rolled_back}: {result:?}\n{}",
-                model.trace()
-            );
-        }
+    for (place, mut left) in killed_anywhere(begun) {
+        assert_resumes(&left.clone(), &place);
+        left.plan = before.clone();
+        assert_resumes(&left, &format!("{place}, and rolled back"));
     }
 }
 
@@ -187,7 +180,7 @@ fn shrinking(from: (u8, u8), to: (u8, u8)) -> Model {
 /// A running cluster with a changed plan.
 fn changing(from: &Plan, to: Plan) -> Model {
     let mut model = running(from);
-    model.recorded = Some(std::mem::replace(&mut model.plan, to));
+    model.replan(to);
     model
 }
 
@@ -216,12 +209,7 @@ fn the_first_node_leaves_and_returns_from_every_point() {
     let mut returns = changing(&all, others);
     for (place, mut model) in killed_anywhere(&returns) {
         model.plan = all.clone();
-        let result = resume(&model);
-        assert!(
-            result.is_ok(),
-            "killed as it left, at {place}: {result:?}\n{}",
-            model.trace()
-        );
+        assert_resumes(&model, &format!("{place}, as it left"));
     }
     up(&returns).unwrap();
     returns.plan = all;
@@ -258,13 +246,8 @@ fn migrating() -> Model {
     let wanted = with_images(3, 1);
     Model {
         target: Some(wanted.clone()),
-        ..changing(&alone(), wanted)
+        ..changing(&behind_the_first(1), wanted)
     }
-}
-
-/// One control-plane node without an endpoint, and a worker.
-fn alone() -> Plan {
-    behind_the_first(1)
 }
 
 /// Control-plane nodes whose endpoint is the first one's own address, and a worker.
@@ -283,7 +266,7 @@ fn behind_the_first(control_plane: u8) -> Plan {
 /// The migration resumes after a kill at any point. It can be rolled back until etcd has a second member.
 #[test]
 fn one_becomes_three_from_every_point_and_goes_back_before_the_second() {
-    let alone = alone();
+    let alone = behind_the_first(1);
     let (mut back, mut refused) = (0, 0);
     for (place, left) in killed_anywhere(&migrating()) {
         for rolled_back in [false, true] {
@@ -365,7 +348,7 @@ proptest! {
         for (damage, node) in damages {
             model.damage(damage, node);
         }
-        model.recorded = Some(std::mem::replace(&mut model.plan, with_images(to.0, to.1)));
+        model.replan(with_images(to.0, to.1));
         model.kill(kills);
         match resume(&model) {
             Ok(()) => {}

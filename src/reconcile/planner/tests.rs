@@ -7,11 +7,11 @@ use regent_model::config::{Driver, Endpoint, PodNetwork};
 use regent_model::plan::Plan;
 
 use super::fixture::{
-    actions, all_actions, assert_snapshot, at_rest, blank, change, cluster, delete_node,
-    forget_member, name, no_quorum, plan_with, planned, set_ca, silence,
+    actions, all_actions, assert_rejoins, assert_snapshot, at_rest, blank, change, cluster,
+    configured, delete_node, forget_member, name, no_quorum, plan_with, planned, set_ca, silence,
+    take_out,
 };
 use super::{Action, Next, next, preview, steps};
-use crate::fingerprint;
 use crate::fixture::{api, strings};
 use crate::observe::state::{Api, Kubeconfig, ObservedState};
 
@@ -183,25 +183,11 @@ fn a_node_that_was_removed_by_hand_comes_back() {
     );
     // A control-plane node, with and without its leftover member.
     let (_, mut observed) = cluster(3, 1);
-    blank(&mut observed, "m2");
-    delete_node(&mut observed, "m2");
-    forget_member(&mut observed, &plan, "m2");
-    assert_eq!(
-        all_actions(&plan, &observed),
-        ["connectivity", "join control plane m2", "settle"]
-    );
+    take_out(&mut observed, &plan, "m2");
+    assert_rejoins(&plan, &observed, "m2", &[]);
     let (_, mut observed) = cluster(3, 1);
     blank(&mut observed, "m2");
-    assert_eq!(
-        all_actions(&plan, &observed),
-        [
-            "forget member m2",
-            "delete node m2",
-            "connectivity",
-            "join control plane m2",
-            "settle"
-        ]
-    );
+    assert_rejoins(&plan, &observed, "m2", &["forget member", "delete node"]);
     // Only the Node was deleted.
     let (_, mut observed) = cluster(3, 1);
     delete_node(&mut observed, "w1");
@@ -214,16 +200,7 @@ fn a_node_that_was_removed_by_hand_comes_back() {
     let (_, mut observed) = cluster(3, 1);
     forget_member(&mut observed, &plan, "m3");
     observed.checks.clear();
-    assert_eq!(
-        all_actions(&plan, &observed),
-        [
-            "reset m3",
-            "delete node m3",
-            "connectivity",
-            "join control plane m3",
-            "settle"
-        ]
-    );
+    assert_rejoins(&plan, &observed, "m3", &["reset", "delete node"]);
     // Only the kubelet was stopped.
     let (_, mut observed) = cluster(3, 1);
     change(&mut observed, "w1", |guest| guest.kubelet = false);
@@ -242,9 +219,7 @@ fn one_silent_node_does_not_hide_the_others() {
     observed.run.connected = true;
     assert_eq!(actions(&plan, &observed), ["join worker w1"]);
     // A control-plane node cannot join meanwhile, which is reported at once.
-    blank(&mut observed, "m2");
-    forget_member(&mut observed, &plan, "m2");
-    delete_node(&mut observed, "m2");
+    take_out(&mut observed, &plan, "m2");
     observed.run.waited = true;
     let result = next(&plan, None, &observed);
     assert_eq!(result.actions, [Action::JoinWorker(name("w1"))]);
@@ -312,12 +287,8 @@ fn an_unusable_kubeconfig_is_fetched_again() {
 fn another_clusters_api_decides_nothing() {
     let (before, mut observed) = cluster(3, 2);
     let wanted = planned(3, 1);
-    for node in &wanted.nodes {
-        let files = Some(fingerprint::of_node(node));
-        change(&mut observed, node.name.as_str(), |guest| {
-            guest.configured = files;
-        });
-    }
+    observed.checks.clear();
+    configured(&mut observed, &wanted);
     let decided =
         |observed: &ObservedState| strings(next(&wanted, Some(&before), observed).actions);
     assert_eq!(decided(&observed), ["drain w2"]);

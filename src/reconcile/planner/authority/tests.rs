@@ -1,11 +1,10 @@
 use regent_infra::provider::DomainState;
 use regent_model::plan::Plan;
 
-use crate::fixture::assert_contains;
 use crate::observe::state::{Api, Kubeconfig, ObservedState};
 use crate::planner::fixture::{
-    actions, all_actions, at_rest, blank, change, cluster, fail_to_start, forget_member, name,
-    no_quorum, plan_with_etcd, refusals, set_ca,
+    actions, all_actions, assert_refused, assert_rejoins, at_rest, blank, change, cluster,
+    fail_to_start, forget_member, name, no_answers, plan_with_etcd, set_ca,
 };
 use crate::planner::next;
 
@@ -22,18 +21,11 @@ fn initialised_by_hand(node: &str) -> (Plan, ObservedState) {
 fn a_node_of_another_cluster_joins_this_one() {
     for node in ["m1", "m2"] {
         let (plan, mut observed) = initialised_by_hand(node);
-        let expected = [
-            format!("forget member {node}"),
-            format!("reset {node}"),
-            format!("delete node {node}"),
-            "connectivity".to_owned(),
-            format!("join control plane {node}"),
-            "settle".to_owned(),
-        ];
-        assert_eq!(all_actions(&plan, &observed), expected);
+        let first = ["forget member", "reset", "delete node"];
+        assert_rejoins(&plan, &observed, node, &first);
         // Without the kubeconfig, the majority decides.
         (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
-        assert_eq!(actions(&plan, &observed), expected[..1]);
+        assert_eq!(actions(&plan, &observed), [format!("forget member {node}")]);
     }
 }
 
@@ -44,8 +36,7 @@ fn another_cluster_does_not_replace_an_unreachable_one() {
     for node in ["m1", "m3"] {
         fail_to_start(&mut observed, node);
     }
-    observed.etcd = Default::default();
-    observed.api = Api::Silent("no answer".to_owned());
+    no_answers(&mut observed);
     observed.run.waited = true;
     assert_eq!(next(&plan, None, &observed).actions, []);
     // Their disks are lost, and so is the data, whatever m2 has.
@@ -53,10 +44,8 @@ fn another_cluster_does_not_replace_an_unreachable_one() {
     for node in ["m1", "m3"] {
         blank(&mut observed, node);
     }
-    observed.etcd = Default::default();
-    no_quorum(&mut observed);
-    let message = refusals(&plan, &observed);
-    assert!(message[0].contains("the data is lost"), "{message:?}");
+    no_answers(&mut observed);
+    assert_refused(&plan, &observed, "the data is lost");
 }
 
 /// Two labs' kubeconfigs were swapped, and one of three nodes is dead. It might have the trusted CA, but the majority
@@ -129,8 +118,7 @@ fn regent_does_not_guess_between_two_clusters() {
         (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
         observed.api = Api::Silent("no kubeconfig".to_owned());
         assert_eq!(actions(plan, &observed), [""; 0]);
-        let message = refusals(plan, &observed);
-        assert_contains(&message[0], "one on m1, and another on m2");
+        assert_refused(plan, &observed, "one on m1, and another on m2");
     }
 }
 
@@ -147,6 +135,5 @@ fn no_kubeconfig_is_fetched_from_a_possibly_foreign_node() {
         set_ca(&mut observed, node, "another");
     }
     assert_eq!(actions(&plan, &observed), [""; 0]);
-    let message = refusals(&plan, &observed);
-    assert_contains(&message[0], "on m1 may differ from the one on m2");
+    assert_refused(&plan, &observed, "on m1 may differ from the one on m2");
 }

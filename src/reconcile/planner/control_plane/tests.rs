@@ -4,10 +4,10 @@ use regent_clients::etcd::Member;
 use regent_infra::provider::DomainState;
 
 use crate::fixture::{api, assert_contains};
-use crate::observe::state::{Api, Kubeconfig, ObservedState};
+use crate::observe::state::{Kubeconfig, ObservedState};
 use crate::planner::fixture::{
-    actions, all_actions, blank, change, cluster, delete_node, fail_to_start, forget_member, name,
-    no_quorum, planned, refusals, remove_file,
+    actions, all_actions, assert_refused, assert_rejoins, blank, change, cluster, fail_to_start,
+    forget_member, name, no_answers, no_quorum, planned, refusals, remove_file, take_out,
 };
 use crate::planner::{Action, Next, next, preview, steps};
 
@@ -50,8 +50,7 @@ fn an_interrupted_init_keeps_the_keys_and_the_data() {
         guest.kubeadm.files.remove("admin.conf");
         guest.kubelet = false;
     });
-    observed.etcd = Default::default();
-    observed.api = Api::Silent("no answer".to_owned());
+    no_answers(&mut observed);
     assert_eq!(
         all_actions(&plan, &observed),
         ["restore m1", "await etcd", "await API", "settle"]
@@ -160,8 +159,7 @@ fn a_lost_node_cannot_come_back_with_its_data() {
     let (plan, mut observed) = lost();
     assert_eq!(actions(&plan, &observed), ["set aside m2", "set aside m3"]);
     observed.run.lost.remove(&name("m3"));
-    let message = refusals(&plan, &observed);
-    assert_contains(&message[0], "--accept-data-loss m2,m3");
+    assert_refused(&plan, &observed, "--accept-data-loss m2,m3");
     // One node is already blank.
     let (plan, mut observed) = lost();
     blank(&mut observed, "m2");
@@ -194,17 +192,8 @@ fn a_node_that_lost_its_disk_joins_again() {
     let (plan, mut observed) = cluster(3, 2);
     blank(&mut observed, "m2");
     change(&mut observed, "m2", |guest| guest.configured = None);
-    assert_eq!(
-        all_actions(&plan, &observed),
-        [
-            "configure m2",
-            "forget member m2",
-            "delete node m2",
-            "connectivity",
-            "join control plane m2",
-            "settle"
-        ]
-    );
+    let first = ["configure", "forget member", "delete node"];
+    assert_rejoins(&plan, &observed, "m2", &first);
     // The first node is not special.
     let (_, mut observed) = cluster(3, 2);
     blank(&mut observed, "m1");
@@ -212,10 +201,8 @@ fn a_node_that_lost_its_disk_joins_again() {
     // The only node lost its disk, so the data is reported as lost.
     let (plan, mut observed) = cluster(1, 1);
     blank(&mut observed, "m1");
-    observed.etcd = Default::default();
-    observed.api = Api::Silent("no answer".to_owned());
-    let refused = refusals(&plan, &observed);
-    assert!(refused[0].contains("the data is lost"), "{refused:?}");
+    no_answers(&mut observed);
+    assert_refused(&plan, &observed, "the data is lost");
 }
 
 /// Two nodes joined before `up` failed, and then the only recorded node lost its disk. A backup must not replace the
@@ -224,7 +211,7 @@ fn a_node_that_lost_its_disk_joins_again() {
 fn data_on_unrecorded_nodes_is_not_reported_lost() {
     let (plan, mut observed) = cluster(1, 0);
     blank(&mut observed, "m1");
-    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    no_answers(&mut observed);
     for (node, backup, message) in [
         ("m2", false, "m2 may have the cluster's data"),
         ("m2", true, "m2 may have the cluster's data"),
@@ -248,7 +235,7 @@ fn data_on_unrecorded_nodes_is_not_reported_lost() {
 fn a_recorded_cluster_is_not_initialised_again() {
     let (plan, mut observed) = cluster(1, 0);
     blank(&mut observed, "m1");
-    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    no_answers(&mut observed);
     (observed.kubeconfig, observed.trusted) = (Kubeconfig::Missing, None);
     let message = |observed: &ObservedState| {
         let Next { actions, refusals } = next(&plan, Some(&plan), observed);
@@ -270,7 +257,7 @@ fn a_recorded_cluster_is_not_initialised_again() {
 fn data_on_a_failed_node_is_not_reported_lost() {
     let (plan, mut observed) = cluster(1, 1);
     observed.checks.clear();
-    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    no_answers(&mut observed);
     observed.run.given_up.insert(name("m1"));
     for backup in [false, true] {
         observed.run.backup = backup;
@@ -302,17 +289,8 @@ fn a_leftover_learner_is_removed_first() {
     let members = observed.etcd.members.as_mut().unwrap();
     members[1].learner = true;
     observed.checks.clear();
-    assert_eq!(
-        all_actions(&plan, &observed),
-        [
-            "forget member m2",
-            "reset m2",
-            "delete node m2",
-            "connectivity",
-            "join control plane m2",
-            "settle"
-        ]
-    );
+    let first = ["forget member", "reset", "delete node"];
+    assert_rejoins(&plan, &observed, "m2", &first);
 }
 
 /// m1's log was removed by hand, and its etcd bootstrapped a cluster of its own.
@@ -367,8 +345,6 @@ fn a_stuck_learner_is_removed_before_a_join() {
     let members = observed.etcd.members.as_mut().unwrap();
     members[1].learner = true;
     assert_eq!(next(&plan, None, &observed).actions, []);
-    blank(&mut observed, "m3");
-    forget_member(&mut observed, &plan, "m3");
-    delete_node(&mut observed, "m3");
+    take_out(&mut observed, &plan, "m3");
     assert_eq!(actions(&plan, &observed), ["forget member m2"]);
 }

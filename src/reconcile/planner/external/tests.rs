@@ -2,11 +2,10 @@ use jiff::{SignedDuration, Timestamp};
 use regent_model::config::{ClusterSpec, Driver};
 use regent_model::plan::derive;
 
-use crate::fixture::assert_contains;
 use crate::observe::state::ObservedState;
 use crate::planner::fixture::{
-    actions, all_actions, assert_snapshot, blank, change, delete_node, healthy, plan_with_etcd,
-    refusals,
+    actions, all_actions, assert_refused, assert_rejoins, assert_snapshot, blank, change,
+    delete_node, healthy, plan_with_etcd, refusals,
 };
 use crate::planner::preview;
 
@@ -32,10 +31,7 @@ fn lost_nodes_are_recreated_unless_the_keys_are_lost() {
     let mut observed = healthy(&plan);
     blank(&mut observed, "m1");
     delete_node(&mut observed, "m1");
-    assert_eq!(
-        all_actions(&plan, &observed),
-        ["connectivity", "join control plane m1", "settle"]
-    );
+    assert_rejoins(&plan, &observed, "m1", &[]);
     blank(&mut observed, "m2");
     let result = refusals(&plan, &observed);
     assert!(
@@ -65,8 +61,8 @@ fn an_existing_etcd_is_only_observed() {
     observed.etcd.quorum = false;
     assert_eq!(actions(&plan("1"), &observed), ["await etcd"]);
     observed.run.waited = true;
-    let result = refusals(&plan("1"), &observed);
-    assert_contains(&result[0], "regent does not manage an existing etcd");
+    let words = "regent does not manage an existing etcd";
+    assert_refused(&plan("1"), &observed, words);
 }
 
 /// API servers get their etcd client certificate from the etcd nodes, so those renew first, whether it has expired or

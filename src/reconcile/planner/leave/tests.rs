@@ -2,12 +2,10 @@ use regent_model::config::Endpoint;
 use regent_model::plan::Plan;
 
 use super::*;
-use crate::fingerprint;
-use crate::fixture::{api, assert_contains, guest, strings};
+use crate::fixture::{api, assert_contains, guest};
 use crate::observe::state::{Api, Inside, ObservedState};
 use crate::planner::fixture::{
-    at_rest, blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with,
-    planned,
+    at_rest, change, cluster, configured, name, no_quorum, plan_with, planned, rounds, take_out,
 };
 use crate::planner::{next, preview};
 
@@ -16,9 +14,7 @@ fn all_actions(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
     let (recorded, mut observed) = cluster(3, 2);
     observed.checks.clear();
     change(&mut observed);
-    let wanted = planned(2, 1);
-    let rounds = preview(&wanted, Some(&recorded), &observed);
-    rounds.iter().map(|it| strings(it).join(", ")).collect()
+    rounds(&planned(2, 1), Some(&recorded), &observed)
 }
 
 fn known<'a>(observed: &'a mut ObservedState, node: &str) -> &'a mut NodeStatus {
@@ -26,11 +22,13 @@ fn known<'a>(observed: &'a mut ObservedState, node: &str) -> &'a mut NodeStatus 
     nodes.find(|known| known.name == node).unwrap()
 }
 
-/// Gives every node its planned files.
-fn configured(observed: &mut ObservedState, wanted: &Plan) {
-    for node in &wanted.nodes {
-        guest(observed, node.name.as_str()).configured = Some(fingerprint::of_node(node));
-    }
+/// The plans before and after control-plane nodes are removed, and the state once the others have their new files.
+fn shrinking(from: u8, to: u8) -> (Plan, Plan, ObservedState) {
+    let (recorded, mut observed) = cluster(from, 0);
+    let wanted = planned(to, 0);
+    observed.checks.clear();
+    configured(&mut observed, &wanted);
+    (recorded, wanted, observed)
 }
 
 #[test]
@@ -67,10 +65,7 @@ fn nodes_leave_one_at_a_time_pods_first() {
 /// The load balancer stops using a node before anything on it is stopped.
 #[test]
 fn out_of_the_load_balancer_first() {
-    let (recorded, mut observed) = cluster(3, 0);
-    observed.checks.clear();
-    let wanted = planned(2, 0);
-    configured(&mut observed, &wanted);
+    let (recorded, wanted, mut observed) = shrinking(3, 2);
     guest(&mut observed, "lb1").balancing = None;
     let result = next(&wanted, Some(&recorded), &observed);
     assert_eq!(result.actions, [Action::Balance(name("lb1"))]);
@@ -145,12 +140,8 @@ fn a_drained_node_that_is_planned_again_is_uncordoned() {
 /// The only planned control-plane node lost its disk, so the leaving nodes have the last copy of the data.
 #[test]
 fn the_last_copy_is_not_removed() {
-    let (recorded, mut observed) = cluster(3, 0);
-    let wanted = planned(1, 0);
-    configured(&mut observed, &wanted);
-    blank(&mut observed, "m1");
-    forget_member(&mut observed, &wanted, "m1");
-    delete_node(&mut observed, "m1");
+    let (recorded, wanted, mut observed) = shrinking(3, 1);
+    take_out(&mut observed, &wanted, "m1");
     let unasked = ObservedState {
         // No remaining node has a client certificate for etcd, or the leaving nodes are off.
         etcd: Default::default(),
@@ -170,13 +161,10 @@ fn a_quorum_is_not_given_away() {
     let arithmetic = "only 1 of the other 2 voting members answer, and 2 are needed";
     // Before and after it was drained.
     for leaving in [None, Some(Leaving::Drained)] {
-        let (recorded, mut observed) = cluster(3, 0);
-        observed.checks.clear();
+        let (recorded, wanted, mut observed) = shrinking(3, 2);
         observed.run.waited = true;
         observed.etcd.statuses.remove(&name("m1"));
         known(&mut observed, "m3").leaving = leaving;
-        let wanted = planned(2, 0);
-        configured(&mut observed, &wanted);
         let result = next(&wanted, Some(&recorded), &observed);
         assert_eq!(result.actions, []);
         let refusal = result.refusals[0].to_string();
@@ -193,13 +181,10 @@ fn a_quorum_is_not_given_away() {
 /// Three of five nodes stay and two members are silent. The silent leaving member goes first.
 #[test]
 fn a_silent_member_leaves_first() {
-    let (recorded, mut observed) = cluster(5, 0);
-    observed.checks.clear();
+    let (recorded, wanted, mut observed) = shrinking(5, 3);
     for node in ["m3", "m4"] {
         observed.etcd.statuses.remove(&name(node));
     }
-    let wanted = planned(3, 0);
-    configured(&mut observed, &wanted);
     let result = next(&wanted, Some(&recorded), &observed);
     assert_eq!(result.actions, [Action::Drain(name("m4"))]);
 }
@@ -207,14 +192,11 @@ fn a_silent_member_leaves_first() {
 /// etcd has no quorum without the leaving node's member, so the node is started first and removed afterwards.
 #[test]
 fn a_node_that_etcd_needs_starts_before_it_goes() {
-    let (recorded, mut observed) = cluster(2, 0);
-    observed.checks.clear();
+    let (recorded, wanted, mut observed) = shrinking(2, 1);
     observed.api = Api::Silent("no quorum".to_owned());
     observed.etcd.quorum = false;
     observed.etcd.statuses.remove(&name("m2"));
     observed.domains.insert(name("m2"), DomainState::Off);
-    let wanted = planned(1, 0);
-    configured(&mut observed, &wanted);
     let result = next(&wanted, Some(&recorded), &observed);
     let start = Action::Start(name("m2"));
     assert!(result.actions.contains(&start), "{result:?}");
@@ -229,10 +211,7 @@ fn a_node_that_etcd_needs_starts_before_it_goes() {
 /// not answer without a quorum.
 #[test]
 fn an_unplanned_node_that_etcd_needs_must_be_added_to_the_file() {
-    let (_, mut observed) = cluster(2, 0);
-    let wanted = planned(1, 0);
-    configured(&mut observed, &wanted);
-    observed.checks.clear();
+    let (_, wanted, mut observed) = shrinking(2, 1);
     no_quorum(&mut observed);
     observed.domains.insert(name("m2"), DomainState::Off);
     observed.nodes.remove(&name("m2"));

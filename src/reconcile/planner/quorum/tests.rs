@@ -1,5 +1,7 @@
 use crate::fixture::assert_contains;
-use crate::planner::fixture::{actions, blank, cluster, fail_to_start, name, no_quorum, refusals};
+use crate::planner::fixture::{
+    actions, assert_refused, blank, cluster, fail_to_start, name, no_answers, no_quorum,
+};
 use crate::planner::{Action, preview};
 
 /// Three of five members are lost. One survivor reports its progress late, or its node does not answer at all.
@@ -20,8 +22,7 @@ fn recovery_waits_for_a_member_that_may_have_newer_data() {
         }
         assert_eq!(actions(&plan, &observed), ["await etcd"]);
         observed.run.waited = true;
-        let message = refusals(&plan, &observed);
-        assert!(message[0].contains("--accept-data-loss m2"), "{message:?}");
+        assert_refused(&plan, &observed, "--accept-data-loss m2");
         // It could come back with its data.
         observed.run.lost.insert(name("m2"));
         assert_eq!(actions(&plan, &observed), ["set aside m2"]);
@@ -38,13 +39,11 @@ fn the_survivor_recovers_although_no_member_answers() {
     for node in ["m2", "m3"] {
         blank(&mut observed, node);
     }
-    observed.etcd = Default::default();
-    no_quorum(&mut observed);
+    no_answers(&mut observed);
     assert_eq!(actions(&plan, &observed), ["await etcd"]);
     observed.run.waited = true;
-    let message = refusals(&plan, &observed);
     let hint = "continue from the data on m1 with `regent restore --accept-data-loss m2,m3`";
-    assert!(message[0].contains(hint), "{message:?}");
+    assert_refused(&plan, &observed, hint);
     observed.run.lost = ["m2", "m3"].map(name).into();
     assert_eq!(actions(&plan, &observed), ["revive etcd m1"]);
     // The preview of `restore --dry-run` starts before the wait.
@@ -63,13 +62,11 @@ fn the_survivor_recovers_although_no_member_answers() {
 fn the_user_chooses_between_two_silent_survivors() {
     let (plan, mut observed) = cluster(3, 0);
     blank(&mut observed, "m3");
-    observed.etcd = Default::default();
-    no_quorum(&mut observed);
+    no_answers(&mut observed);
     observed.run.waited = true;
     observed.run.lost.insert(name("m3"));
-    let message = refusals(&plan, &observed);
-    assert_contains(&message[0], "to compare the data on m1, m2");
-    assert_contains(&message[0], "--accept-data-loss m2,m3");
+    let message = assert_refused(&plan, &observed, "to compare the data on m1, m2");
+    assert_contains(&message, "--accept-data-loss m2,m3");
     observed.run.lost.insert(name("m1"));
     assert_eq!(actions(&plan, &observed), ["set aside m1"]);
 }
@@ -80,17 +77,15 @@ fn no_member_is_given_up_while_the_api_answers() {
     let (plan, mut observed) = cluster(3, 0);
     observed.etcd = Default::default();
     observed.run.waited = true;
-    let message = refusals(&plan, &observed);
-    assert!(message[0].contains("open port 2379"), "{message:?}");
-    assert!(!message[0].contains("--accept-data-loss"), "{message:?}");
+    let message = assert_refused(&plan, &observed, "open port 2379");
+    assert!(!message.contains("--accept-data-loss"), "{message:?}");
 }
 
 /// The plan has one member, and no longer lists the one whose server is lost.
 #[test]
 fn the_only_planned_member_recovers_alone() {
     let (plan, mut observed) = cluster(1, 0);
-    observed.etcd = Default::default();
-    no_quorum(&mut observed);
+    no_answers(&mut observed);
     observed.run.waited = true;
     observed.run.lost.insert(name("m2"));
     assert_eq!(actions(&plan, &observed), ["revive etcd m1"]);

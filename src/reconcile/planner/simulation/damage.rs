@@ -99,11 +99,12 @@ impl Arbitrary for Damage {
 impl Model {
     /// Applies damage to a randomly chosen node.
     pub(super) fn damage(&self, damage: Damage, which: Index) {
-        self.damage_at(damage, which.index(self.plan.nodes.len()));
+        self.damage_node(damage, which.get(&self.plan.nodes).name.as_str());
     }
 
-    fn damage_at(&self, damage: Damage, at: usize) {
-        let node = self.plan.nodes[at].clone();
+    /// Applies damage to the named node.
+    pub(super) fn damage_node(&self, damage: Damage, node: &str) {
+        let node = self.planned(&node.parse().unwrap());
         self.note(&format!("{damage:?} {}", node.name));
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
@@ -135,7 +136,7 @@ impl Model {
             }
             Damage::Refound if node.role == NodeRole::ControlPlane => {
                 state.last_id += 1;
-                refound(machine, &node, state.last_id);
+                refound(machine, node, state.last_id);
             }
             Damage::LoseKubeconfig => state.kubeconfig = None,
             Damage::CorruptKubeconfig => state.kubeconfig = Some(None),
@@ -172,22 +173,12 @@ impl Model {
 
     /// Stops a node and loses its disk permanently.
     pub(super) fn lose_disk(&self, node: &NodeName) {
-        let mut state = self.state.borrow_mut();
-        *state.machines.get_mut(node).unwrap() = Machine::blank();
-    }
-
-    /// Applies damage to the named node.
-    pub(super) fn damage_node(&self, damage: Damage, node: &str) {
-        let mut nodes = self.plan.nodes.iter();
-        let at = nodes
-            .position(|planned| planned.name.as_str() == node)
-            .unwrap();
-        self.damage_at(damage, at);
+        *self.machine(node) = Machine::blank();
     }
 
     /// A node never answers again.
     pub(super) fn mute(&self, node: &NodeName) {
-        self.state.borrow_mut().machines.get_mut(node).unwrap().mute = true;
+        self.machine(node).mute = true;
     }
 
     /// Why `up` cannot repair this cluster, if it cannot.

@@ -242,7 +242,7 @@ impl Model {
     }
 
     /// Makes etcd a new single-member cluster on this node.
-    fn founded<'s>(&self, state: &'s mut State, node: &NodeName) -> &'s mut Machine {
+    pub(super) fn founded<'s>(&self, state: &'s mut State, node: &NodeName) -> &'s mut Machine {
         state.last_id += 1;
         let (last_id, peer) = (state.last_id, etcd::peer_url(self.planned(node).address));
         state.cluster = last_id;

@@ -13,6 +13,7 @@ use super::{
     with_hashed_files,
 };
 use crate::ReconcileError;
+use crate::fixture::assert_contains;
 use crate::plan_tests::servers::{file, planned_after};
 use crate::planner::fixture::{change, name, set_ca};
 use crate::planner::{after_up, next, preview};
@@ -61,10 +62,7 @@ fn a_container_node_is_converted_from_every_point() {
     let mut model = changing(&with_hashed_files(now.clone()), without);
     assert_killed_anywhere(&model);
     up(&model).unwrap();
-    model.recorded = Some(std::mem::replace(
-        &mut model.plan,
-        with_hashed_files(wanted),
-    ));
+    model.replan(with_hashed_files(wanted));
     model.kill(Vec::new());
     assert_killed_anywhere(&model);
 }
@@ -77,11 +75,8 @@ fn what_the_owner_did_with_plain_kubeadm_stays() {
     set_ca(&mut observed, "s4", "another");
     let refused = next(&plan, Some(&plan), &observed);
     assert_eq!(refused.actions, []);
-    assert!(
-        refused.refusals[0]
-            .seen
-            .contains("s4 now belongs to another cluster")
-    );
+    let problem = &refused.refusals[0].seen;
+    assert_contains(problem, "s4 now belongs to another cluster");
 
     let mut observed = after_up(&hosts(None, &["1", "2", "3", "5"], &["4"]));
     for node in &plan.nodes {

@@ -8,7 +8,9 @@ use crate::Action;
 impl Model {
     /// Asserts that an action is safe in the true state.
     pub(super) fn check(&self, action: &Action, state: &State) {
-        let trace = &state.trace;
+        let require =
+            |holds: bool, or_else: &str| assert!(holds, "{action} {or_else}\n{}", state.trace);
+        let has_no_data = state.machines.values().all(|it| it.data.is_none());
         let data = |node: &NodeName| state.machines.get(node).and_then(|machine| machine.data);
         let counted = |node: &NodeName| {
             data(node).is_some_and(|data| {
@@ -20,29 +22,22 @@ impl Model {
             && self.plan.hosts().any(|host| host.name == *node)
         {
             let is_foreign = state.machines.get(node).is_some_and(|it| it.foreign);
-            assert!(!is_foreign, "{action} of another cluster's server\n{trace}");
+            require(!is_foreign, "of another cluster's server");
         }
         match action {
             Action::Revive(node) => {
-                assert!(
-                    counted(node),
-                    "{action} of data that belongs to no member\n{trace}"
-                );
-                assert!(!self.quorum(state), "{action} beside a quorum\n{trace}");
+                require(counted(node), "of data that belongs to no member");
+                require(!self.quorum(state), "beside a quorum");
             }
             Action::Recover(_) => {
-                assert!(self.backup, "{action} of nothing\n{trace}");
-                let other = state.machines.values().find_map(|machine| machine.data);
-                assert_eq!(other, None, "{action} beside data\n{trace}");
+                require(self.backup, "of nothing");
+                require(has_no_data, "beside data");
             }
             Action::SetAside(node) => {
-                assert!(
-                    self.lost.contains(node),
-                    "{action} without consent\n{trace}"
-                );
+                require(self.lost.contains(node), "without consent");
                 let machine = &state.machines[node];
                 let answers = self.runs(machine, state).is_some();
-                assert!(!answers, "{action} of a member that answers\n{trace}");
+                require(!answers, "of a member that answers");
             }
             Action::Forget { node, .. } if self.plan.node(node).is_some() && counted(node) => {
                 let mut others = state.machines.iter().filter(|(name, _)| *name != node);
@@ -50,38 +45,31 @@ impl Model {
                     self.known(name)
                         .is_some_and(|node| restorable(machine, node))
                 };
-                assert!(
-                    others.any(whole),
-                    "{action} of a node that cannot join again\n{trace}"
-                );
+                require(others.any(whole), "of a node that cannot join again");
             }
             Action::Reset(node) | Action::Remove(node) | Action::Release(node) => {
-                assert!(!counted(node), "{action} removes data that counts\n{trace}");
+                require(!counted(node), "removes data that counts");
                 let last = data(node).is_some() && !self.quorum(state);
-                assert!(
-                    !last,
-                    "{action} removes data while etcd has no quorum\n{trace}"
-                );
+                require(!last, "removes data while etcd has no quorum");
                 let machine = state.machines.get(node);
                 let keys = self.known(node).is_some_and(|node| node.external_etcd)
                     && machine.is_some_and(has_keys)
                     && state.addons;
-                assert!(
+                require(
                     !keys || self.others_have_keys(state, node),
-                    "{action} removes the last copy of the cluster's keys\n{trace}"
+                    "removes the last copy of the cluster's keys",
                 );
             }
             Action::Init(node) if self.planned(node).external_etcd => {
-                assert!(self.quorum(state), "{action} without etcd\n{trace}");
+                require(self.quorum(state), "without etcd");
                 let begun = state.machines[node].files.contains("admin.conf");
-                assert!(
+                require(
                     begun || !self.others_have_keys(state, node),
-                    "{action} begins a second cluster\n{trace}"
+                    "begins a second cluster",
                 );
             }
             Action::Init(node) | Action::FoundEtcd(node) if data(node).is_none() => {
-                let other = state.machines.values().find_map(|machine| machine.data);
-                assert_eq!(other, None, "{action} begins a second cluster\n{trace}");
+                require(has_no_data, "begins a second cluster");
             }
             Action::Authority(node) => {
                 let external = self.planned(node).external_etcd;
@@ -89,7 +77,7 @@ impl Model {
                     true => has_keys(machine),
                     false => machine.data.is_some(),
                 });
-                assert!(other.is_none(), "{action} makes a second CA\n{trace}");
+                require(other.is_none(), "makes a second CA");
             }
             // The next `up` would treat the lab's own nodes as another cluster's.
             Action::Kubeconfig(node) if state.machines[node].foreign => {
@@ -98,7 +86,7 @@ impl Model {
                     true => self.others_have_keys(state, node),
                     false => state.machines.keys().any(counted),
                 };
-                assert!(!own, "{action} leads to another cluster\n{trace}");
+                require(!own, "leads to another cluster");
             }
             _ => {}
         }

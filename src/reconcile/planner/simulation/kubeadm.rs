@@ -132,12 +132,9 @@ impl Model {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         let quorum = self.quorum(state);
-        let needs = |holds: bool, what: &str| {
-            if holds {
-                Ok(())
-            } else {
-                Err(failed(node, what))
-            }
+        let needs = |holds: bool, what: &str| match holds {
+            true => Ok(()),
+            false => Err(failed(node, what)),
         };
         let last_id = state.last_id + 1;
         let ca = self.authority(state);
@@ -152,12 +149,11 @@ impl Model {
                 if files.contains(&"manifests/etcd.yaml") {
                     machine.founds = machine.data.is_none() && state.members.is_empty();
                 }
-                let worker = planned.role == NodeRole::Worker;
-                if files.contains(if worker {
-                    &"kubelet.conf"
-                } else {
-                    &"admin.conf"
-                }) {
+                let kubeconfig = match planned.role {
+                    NodeRole::Worker => "kubelet.conf",
+                    _ => "admin.conf",
+                };
+                if files.contains(&kubeconfig) {
                     machine.server = Some(self.plan.network.endpoint);
                 }
                 let made = match planned.role {
@@ -184,14 +180,7 @@ impl Model {
                 }
             }
             Stage::Found if machine.data.is_none() => {
-                state.last_id = last_id;
-                state.cluster = last_id;
-                machine.data = Some(Data {
-                    cluster: last_id,
-                    member: last_id,
-                    rebootstrapped: false,
-                });
-                state.members = vec![member(last_id, node, &peer, false)];
+                self.founded(state, node);
             }
             Stage::Found => {}
             Stage::Listed => {

@@ -7,6 +7,13 @@ fn has_data(model: &Model, node: &str) -> bool {
     state.machines[&node.parse().unwrap()].data.is_some()
 }
 
+#[track_caller]
+fn assert_up_fails(model: &Model, parts: &[&str]) {
+    let error = up(model).unwrap_err().to_string();
+    let has_all = parts.iter().all(|part| error.contains(part));
+    assert!(has_all, "{error}\n{}", model.trace());
+}
+
 /// With too few members left, nothing happens until the user gives up the others. Then the survivor becomes the
 /// cluster, wherever that is interrupted. The lost nodes have lost their disks, or never answer again.
 #[test]
@@ -20,14 +27,11 @@ fn a_lost_quorum_is_recovered_with_consent() {
                 false => broken.lose_disk(node),
             }
         }
-        let refused = broken.clone();
-        let result = up(&refused).unwrap_err().to_string();
         let hint = "continue from the data on m1 (up to revision 9) with `regent restore --accept-data-loss m2,m3`";
-        assert!(result.contains(hint), "{result}\n{}", refused.trace());
+        assert_up_fails(&broken.clone(), &[hint]);
         let mut half = broken.clone();
         half.lost = lost[..1].iter().cloned().collect();
-        let result = up(&half).unwrap_err().to_string();
-        assert!(result.contains(hint), "{result}\n{}", half.trace());
+        assert_up_fails(&half, &[hint]);
 
         assert_killed_anywhere(&Model {
             lost: lost.iter().cloned().collect(),
@@ -43,15 +47,9 @@ fn a_silent_member_is_replaced_with_consent() {
     let m2: NodeName = "m2".parse().unwrap();
     let stuck = shrinking((3, 1), (2, 1));
     stuck.mute(&m2);
-    let refused = stuck.clone();
-    let result = up(&refused).unwrap_err().to_string();
     let arithmetic = "only 1 of the other 2 voting members answer, and 2 are needed";
     let hint = "`regent up --accept-data-loss m2`";
-    assert!(
-        result.contains(arithmetic) && result.contains(hint),
-        "{result}\n{}",
-        refused.trace()
-    );
+    assert_up_fails(&stuck.clone(), &[arithmetic, hint]);
     assert_killed_anywhere(&Model {
         lost: [m2.clone()].into(),
         ..stuck
@@ -151,12 +149,7 @@ fn missing_ca_keys_cost_no_data() {
         for node in &members {
             model.damage_node(Damage::RemoveKey, node.as_str());
         }
-        let result = up(&model).unwrap_err().to_string();
-        assert!(
-            result.contains("put the keys back"),
-            "{result}\n{}",
-            model.trace()
-        );
+        assert_up_fails(&model, &["put the keys back"]);
         assert_eq!(model.state.borrow().members.len(), members.len());
     }
 }

@@ -123,6 +123,11 @@ impl Model {
         }
     }
 
+    /// Records the current plan as applied, and wants another.
+    pub(super) fn replan(&mut self, wanted: Plan) {
+        self.recorded = Some(std::mem::replace(&mut self.plan, wanted));
+    }
+
     pub(super) fn kill(&self, kills: Vec<Kill>) {
         let mut state = self.state.borrow_mut();
         (state.kills, state.acted) = (kills, 0);
@@ -202,18 +207,14 @@ impl Model {
     }
 
     pub(super) fn quorum(&self, state: &State) -> bool {
-        let voters = state
-            .members
-            .iter()
-            .filter(|member| !member.learner)
-            .count();
+        let votes = |member: &&Member| !member.learner;
+        let voters = state.members.iter().filter(votes).count();
         let up = state
             .machines
             .values()
-            .filter_map(|machine| self.runs(machine, state))
-            .filter(|member| !member.learner);
+            .filter_map(|it| self.runs(it, state));
         // While kubeadm works on a node its etcd has been started by the same kubelet.
-        voters > 0 && up.count() > voters / 2
+        voters > 0 && up.filter(votes).count() > voters / 2
     }
 
     pub(super) fn api_lives(&self, state: &State) -> bool {

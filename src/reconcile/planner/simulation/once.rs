@@ -19,14 +19,8 @@ pub(super) fn once<K: Clone + PartialEq, V: Clone>(
     of: &K,
     make: impl FnOnce() -> V,
 ) -> V {
-    let known = made
-        .lock()
-        .unwrap()
-        .iter()
-        .find(|(known, _)| known == of)
-        .cloned();
-    if let Some((_, value)) = known {
-        return value;
+    if let Some((_, value)) = made.lock().unwrap().iter().find(|(key, _)| key == of) {
+        return value.clone();
     }
     let value = make();
     made.lock().unwrap().push((of.clone(), value.clone()));

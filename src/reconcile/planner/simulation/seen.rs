@@ -60,11 +60,7 @@ impl Model {
         }
         let all = state.machines.keys().map(NodeName::as_str);
         for name in all.chain(state.nodes.keys().map(String::as_str)) {
-            let planned = self
-                .plan
-                .nodes
-                .iter()
-                .any(|node| node.name.as_str() == name);
+            let planned = self.plan.nodes.iter().any(|it| it.name.as_str() == name);
             if !planned || state.drained.contains(name) {
                 missing.push(format!("{name} is unplanned or drained"));
             }
@@ -102,9 +98,7 @@ impl Model {
                 revision,
                 raft_index: 1,
                 learner,
-                version: String::new(),
-                errors: Vec::new(),
-                size: 0,
+                ..MemberStatus::default()
             };
             Some(MemberAnswers {
                 node: name.clone(),
@@ -223,11 +217,7 @@ impl ReconcileTarget for Model {
             observed.api = Api::Answers(Box::new(ApiObservation {
                 ready: true,
                 nodes: nodes.collect(),
-                unfounded: if state.addons {
-                    Vec::new()
-                } else {
-                    vec!["add-ons".to_owned()]
-                },
+                unfounded: Vec::from_iter((!state.addons).then(|| "add-ons".to_owned())),
                 endpoint: state.named.clone(),
                 manifests: state.manifests.clone(),
                 ..ApiObservation::default()

@@ -47,7 +47,7 @@ proptest! {
         }
         if one_stays {
             let wanted = sized((size.0, 1, size.2, size.3));
-            model.recorded = Some(std::mem::replace(&mut model.plan, wanted));
+            model.replan(wanted);
         }
         let result = resume(&model);
         let endless = matches!(result, Err(ReconcileError::NotConverging { .. }));
