@@ -21,6 +21,7 @@ use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::{ImageArchive, NodePlan, Plan};
 use regent_store::Sha256;
 use regent_store::image::{NodeImage, archive_name, references};
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -109,26 +110,15 @@ impl Bench {
         let anchor = Anchor::new(&plan, &root);
 
         let truth = Arc::new(Truth::new(&plan, root));
-        let api = serve(
-            (plan.network.endpoint, plan.layout.api_port),
-            Component::Balanced,
-            acceptor.clone(),
-            truth.clone(),
-        );
-        let members = plan.etcd_nodes();
-        let members = members.map(|node| (node.address, 2379, Component::Etcd(node.name.clone())));
-        let servers = plan.control_plane();
-        let servers = servers.map(|node| {
-            (
-                node.address,
-                plan.layout.api_port,
-                Component::Api(node.name.clone()),
-            )
-        });
-        let servers = members.chain(servers).map(|(address, port, component)| {
-            serve((address, port), component, acceptor.clone(), truth.clone())
-        });
-        let servers = servers.chain([api]).collect();
+        let start = |at, component| serve(at, component, acceptor.clone(), truth.clone());
+        let port = plan.layout.api_port;
+        let mut servers = vec![start((plan.network.endpoint, port), Component::Balanced)];
+        for NodePlan { name, address, .. } in plan.etcd_nodes() {
+            servers.push(start((*address, 2379), Component::Etcd(name.clone())));
+        }
+        for NodePlan { name, address, .. } in plan.control_plane() {
+            servers.push(start((*address, port), Component::Api(name.clone())));
+        }
         let commands = Arc::new(watch::Sender::new(0));
         let power = power(&paths, anchor.0.id(), truth.clone(), commands.clone());
         Self {
@@ -215,6 +205,12 @@ impl Bench {
         self.truth.root.join("cluster").join(name)
     }
 
+    /// Sets the objects that the API lists for a resource, across all namespaces.
+    pub(super) fn set_objects(&self, resource: &str, objects: &[Value]) {
+        let name = format!("objects-{resource}");
+        self.truth.write_shared(&name, &objects.into());
+    }
+
     /// The identifiers of etcd's members.
     pub(super) fn member_ids(&self) -> Vec<String> {
         let members = self.truth.members().into_iter();
@@ -271,12 +267,6 @@ impl Bench {
         Box::pin(replace(&site, &self.image(&site), &node.parse().unwrap())).await
     }
 
-    pub(super) async fn restore(&self, lost: &[&str]) -> Result<Restored, ReconcileError> {
-        let site = self.site();
-        let lost = lost.iter().map(|node| node.parse().unwrap()).collect();
-        Box::pin(restore(&site, &self.image(&site), &lost, None)).await
-    }
-
     /// A backup of the cluster as it is.
     pub(super) fn backup(&self) -> OpenedBackup {
         let disk = self.disk("m1");
@@ -284,14 +274,14 @@ impl Bench {
         OpenedBackup::of(&self.truth.plan, key)
     }
 
-    pub(super) async fn restore_from(
+    pub(super) async fn restore(
         &self,
-        backup: OpenedBackup,
+        backup: Option<&OpenedBackup>,
         lost: &[&str],
     ) -> Result<Restored, ReconcileError> {
         let site = self.site();
         let lost = lost.iter().map(|node| node.parse().unwrap()).collect();
-        Box::pin(restore(&site, &self.image(&site), &lost, Some(backup))).await
+        Box::pin(restore(&site, &self.image(&site), &lost, backup.cloned())).await
     }
 
     /// Runs one action.
@@ -419,5 +409,20 @@ impl Bench {
             result = regent => Some(result),
             _ = given.wait_for(|given| *given >= end) => None,
         }
+    }
+
+    /// Repeats an operation, and [kills](Self::killed_at) it at the next of the `points` each time. Returns the point
+    /// before which it finished, and its result.
+    pub(super) async fn killed_until_done<T>(
+        &self,
+        points: impl Iterator<Item = usize>,
+        regent: impl AsyncFn() -> T,
+    ) -> (usize, T) {
+        for commands in points {
+            if let Some(result) = self.killed_at(commands, regent()).await {
+                return (commands, result);
+            }
+        }
+        panic!("it does not come to an end")
     }
 }

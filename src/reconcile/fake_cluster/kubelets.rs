@@ -6,6 +6,7 @@ use regent_model::name::NodeName;
 use regent_testing::serving;
 use serde_json::{Value, json};
 
+use super::servers::failure;
 use super::truth::Truth;
 
 /// The file in the shared directory that turns on `serverTLSBootstrap`. Its words are extra names that every kubelet requests.
@@ -47,8 +48,7 @@ pub(super) fn answer(truth: &Truth, path: &str, sent: &Value) -> Option<(u16, Va
         [.., "nodes", node, "proxy", "healthz"] if serves(truth, node) => Some((200, Value::Null)),
         [.., "nodes", _, "proxy", "healthz"] => {
             let message = "error trying to reach service: remote error: tls: internal error";
-            let status = json!({ "kind": "Status", "status": "Failure", "code": 503, "reason": "ServiceUnavailable", "message": message });
-            Some((503, status))
+            Some(failure(503, "ServiceUnavailable", message))
         }
         _ => None,
     }

@@ -20,11 +20,6 @@ const LISTED: [&str; 7] = [
 ];
 
 impl Truth {
-    /// Sets the objects that the API lists for a resource, across all namespaces.
-    pub(super) fn set_objects(&self, resource: &str, objects: &[Value]) {
-        self.write_shared(&format!("objects-{resource}"), &json!(objects));
-    }
-
     /// Makes admission control answer dry runs on a resource with this message, or let them through again.
     pub(super) fn reject(&self, resource: &str, message: Option<&str>) {
         self.write_shared(&format!("reject-{resource}"), &json!(message));
@@ -44,7 +39,7 @@ impl Truth {
         self.read_shared(&format!("pages-of-{resource}")).len()
     }
 
-    fn write_shared(&self, name: &str, value: &Value) {
+    pub(super) fn write_shared(&self, name: &str, value: &Value) {
         let [new, path] = ["next", name].map(|it| self.root.join("cluster").join(it));
         fs::write(&new, value.to_string()).unwrap();
         fs::rename(new, path).unwrap();

@@ -182,6 +182,7 @@ fn metrics(truth: &Truth, node: &NodeName) -> String {
 }
 
 fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value) {
+    let error = |code, message: &str| (code, json!({ "message": message }));
     let members = truth.members();
     // A member outlives its kubelet, which is stopped before the node goes.
     if path == "/v3/maintenance/transfer-leadership" {
@@ -189,12 +190,13 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
         return (200, json!({}));
     }
     let Some(own) = truth.ask_etcd(node) else {
-        return (503, json!({ "message": "no etcd runs here" }));
+        return error(503, "no etcd runs here");
     };
     let revision = if truth.shared("config") { "7" } else { "1" };
     let header =
         json!({ "cluster_id": truth.cluster(), "member_id": own.id, "revision": revision });
     let quorum = truth.quorum();
+    let done = (200, json!({ "header": header }));
     match path {
         "/v3/maintenance/status" => {
             let leader = truth.leader().filter(|_| quorum);
@@ -213,18 +215,15 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
         "/v3/cluster/member/add" if quorum => {
             match truth.add_learner(sent["peerURLs"][0].as_str().unwrap()) {
                 true => etcd(truth, node, "/v3/cluster/member/list", sent),
-                false => (
-                    400,
-                    json!({ "message": "etcdserver: too many learner members" }),
-                ),
+                false => error(400, "etcdserver: too many learner members"),
             }
         }
         "/v3/cluster/member/promote" if quorum => {
             match truth.promote(sent["ID"].as_str().unwrap()) {
-                true => (200, json!({ "header": header })),
-                false => (
+                true => done,
+                false => error(
                     412,
-                    json!({ "message": "etcdserver: can only promote a learner member which is in sync with leader" }),
+                    "etcdserver: can only promote a learner member which is in sync with leader",
                 ),
             }
         }
@@ -236,16 +235,20 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
                 json!({ "header": header, "kvs": [secret], "count": "1" }),
             )
         }
-        "/v3/maintenance/defragment" => (200, json!({ "header": header })),
-        "/v3/kv/compaction" | "/v3/maintenance/alarm" if quorum => {
-            (200, json!({ "header": header }))
-        }
+        "/v3/maintenance/defragment" => done,
+        "/v3/kv/compaction" | "/v3/maintenance/alarm" if quorum => done,
         "/v3/cluster/member/remove" if quorum => {
             truth.remove_member(sent["ID"].as_str().unwrap());
-            (200, json!({ "header": header }))
+            done
         }
-        _ => (503, json!({ "message": "etcdserver: no leader" })),
+        _ => error(503, "etcdserver: no leader"),
     }
+}
+
+/// An error response of the API.
+pub(super) fn failure(code: u16, reason: &str, message: &str) -> (u16, Value) {
+    let status = json!({ "kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": message });
+    (code, status)
 }
 
 fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> (u16, Value) {
@@ -260,12 +263,10 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
         return (200, sent);
     }
     let list = |items: Vec<Value>| (200, page(&items, query));
+    let per_node = |of: &dyn Fn(&NodeName) -> Value| list(truth.nodes().iter().map(of).collect());
     let made = |by: &str| match truth.shared(by) {
         true => (200, truth.object(path)),
-        false => (
-            404,
-            json!({ "kind": "Status", "status": "Failure", "code": 404, "reason": "NotFound", "message": path }),
-        ),
+        false => failure(404, "NotFound", path),
     };
     // What kubeadm wrote, until it is patched.
     let named = |by: &str, key: &str| {
@@ -277,17 +278,8 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     match name {
-        "nodes" => list(
-            truth
-                .nodes()
-                .iter()
-                .map(|node| api_node(truth, node))
-                .collect(),
-        ),
-        "persistentvolumes" if truth.shared("forbidden") => (
-            403,
-            json!({ "kind": "Status", "status": "Failure", "code": 403, "reason": "Forbidden", "message": path }),
-        ),
+        "nodes" => per_node(&|node| api_node(truth, node)),
+        "persistentvolumes" if truth.shared("forbidden") => failure(403, "Forbidden", path),
         "persistentvolumes" => list(Vec::new()),
         "servicecidrs" => list(vec![json!({ "metadata": {
             "name": "spare", "managedFields": [{ "apiVersion": "networking.k8s.io/v1beta1", "manager": "kubectl-create" }],
@@ -306,9 +298,10 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
             let node = path.rsplit('/').nth(1).unwrap().trim_start_matches("app-");
             match truth.evict(node) {
                 true => (201, json!({ "kind": "Status", "status": "Success" })),
-                false => (
+                false => failure(
                     429,
-                    json!({ "kind": "Status", "status": "Failure", "code": 429, "reason": "TooManyRequests", "message": "Cannot evict pod as it would violate the pod's disruption budget." }),
+                    "TooManyRequests",
+                    "Cannot evict pod as it would violate the pod's disruption budget.",
                 ),
             }
         }
@@ -331,31 +324,15 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
                 .flat_map(|node| controllers.map(|kind| api_pod(truth, node, kind)));
             list(pods.collect())
         }
-        "pods" => {
-            let kind = if query.contains("kube-proxy") {
-                "proxy"
-            } else {
-                "dns"
-            };
-            list(
-                truth
-                    .nodes()
-                    .iter()
-                    .map(|node| api_pod(truth, node, kind))
-                    .collect(),
-            )
-        }
+        "pods" if query.contains("kube-proxy") => per_node(&|node| api_pod(truth, node, "proxy")),
+        "pods" => per_node(&|node| api_pod(truth, node, "dns")),
         "kubeadm-config" => named("config", "ClusterConfiguration"),
         "cluster-info" => named("server", "kubeconfig"),
         "kube-proxy" if path.contains("/configmaps/") => named("server", "kubeconfig.conf"),
         "kubelet-config" => made("config"),
         "coredns" if path.contains("/deployments/") && truth.shared("addons") => {
             let mut deployment = truth.object(path);
-            let ready = truth
-                .nodes()
-                .iter()
-                .filter(|node| truth.kubelet_lives(node))
-                .count();
+            let ready = truth.live_nodes().len();
             let wanted = deployment["spec"]["replicas"].as_u64().unwrap_or(1);
             let ready = wanted.min(ready as u64);
             deployment["metadata"] = json!({ "name": name, "generation": 1 });
@@ -371,12 +348,8 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
             truth.delete_node(name);
             (200, json!({ "kind": "Status", "status": "Success" }))
         }
-        _ => match name
-            .parse()
-            .ok()
-            .filter(|node| truth.nodes().contains(node))
-        {
-            Some(node) => (200, api_node(truth, &node)),
+        _ => match truth.nodes().iter().find(|node| node.as_str() == name) {
+            Some(node) => (200, api_node(truth, node)),
             None => made("nothing"),
         },
     }

@@ -46,6 +46,14 @@ fn on_threads(test: impl AsyncFnOnce() + Send) {
     });
 }
 
+/// Runs a test on a running cluster of this size.
+fn on_cluster(control_plane: u8, workers: u8, test: impl AsyncFnOnce(Bench) + Send) {
+    on_threads(async move || {
+        let bench = Bench::new(control_plane, workers).founded().await;
+        Box::pin(test(bench)).await;
+    });
+}
+
 /// Returns once a condition holds, checking it every `millis` milliseconds.
 async fn poll_every(millis: u64, holds: impl Fn() -> bool) {
     while !holds() {
@@ -81,9 +89,8 @@ fn from_nothing_to_a_cluster() {
         assert_eq!(bench.truth.nodes().len(), 4);
         // kubelet used other API servers while joining, and must now use its own.
         let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
-        let kubeconfig =
-            std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
-        assert!(kubeconfig.unwrap().contains(&format!("https://{m2}:6443")));
+        let kubeconfig = bench.read("m2", "etc/kubernetes/kubelet.conf");
+        assert!(kubeconfig.contains(&format!("https://{m2}:6443")));
         // An action that was chosen from an old observation does nothing to a node that has joined since.
         let w1 = || "w1".parse().unwrap();
         for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {

@@ -157,6 +157,10 @@ impl Truth {
     /// The kubelets that have renewed their leases.
     pub(super) fn ask_leases(&self) -> Vec<NodeName> {
         self.ask("leases", LEASES);
+        self.live_nodes()
+    }
+
+    pub(super) fn live_nodes(&self) -> Vec<NodeName> {
         let mut nodes = self.nodes();
         nodes.retain(|node| self.kubelet_lives(node));
         nodes
@@ -179,8 +183,7 @@ impl Truth {
     }
 
     pub(super) fn cluster(&self) -> String {
-        let id = fs::read_to_string(self.root.join("cluster/id"));
-        id.unwrap_or_default().trim().to_owned()
+        self.read_shared("id").trim().to_owned()
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
@@ -210,18 +213,10 @@ impl Truth {
     }
 
     /// The member whose etcd runs on a node, with the data that is on its disk.
-    fn member_on(&self, node: &NodeName) -> Option<Member> {
-        self.member_of(&self.members(), node)
-    }
-
-    /// Like [`Self::member_on`], among these members.
     fn member_of(&self, members: &[Member], node: &NodeName) -> Option<Member> {
         let disk = self.disk(node);
-        let id = fs::read_to_string(format!(
-            "{disk}{}/member/wal/0.wal",
-            self.plan.layout.etcd_data_dir
-        ))
-        .ok()?;
+        let log = format!("{disk}{}/member/wal/0.wal", self.plan.layout.etcd_data_dir);
+        let id = fs::read_to_string(log).ok()?;
         let planned = disk.join("etc/kubernetes/manifests/etcd.yaml").exists();
         if !planned
             || !self.runs(node, "kubelet")
@@ -261,8 +256,11 @@ impl Truth {
 
     /// Promotes a learner, if it runs.
     pub(super) fn promote(&self, id: &str) -> bool {
-        let runs = |member: &Member| self.member_on(&member.node.parse().unwrap()).is_some();
         let members = self.members();
+        let runs = |it: &Member| {
+            self.member_of(&members, &it.node.parse().unwrap())
+                .is_some()
+        };
         let learner = members
             .iter()
             .find(|member| member.id == id && runs(member));
@@ -311,8 +309,8 @@ impl Truth {
     }
 
     pub(super) fn is_marked(&self, node: &NodeName) -> bool {
-        let node = self.root.join("cluster/nodes").join(node.as_str());
-        fs::read_to_string(node).is_ok_and(|text| text.contains("control-plane"))
+        let text = self.read_shared(&format!("nodes/{node}"));
+        text.contains("control-plane")
     }
 
     pub(super) fn delete_node(&self, name: &str) {
@@ -328,11 +326,8 @@ impl Truth {
             .join(&self.plan.layout.secrets_key()[1..]);
         let keys = fs::read_to_string(keys).unwrap();
         let keys = encryption_keys(&keys).unwrap();
-        fs::write(
-            self.root.join("cluster/sealed"),
-            format!("key{}", keys[0].number()),
-        )
-        .unwrap();
+        let name = format!("key{}", keys[0].number());
+        fs::write(self.root.join("cluster/sealed"), name).unwrap();
     }
 
     /// The name of the key with which that Secret is encrypted.

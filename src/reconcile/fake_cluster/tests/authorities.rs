@@ -35,11 +35,11 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
     let trusted = || trusted_by(&NODES, "ca.crt");
     let (old, old_of_etcd) = (trusted(), trusted_by(of_etcd, "etcd/ca.crt"));
     let (mut shown, mut begun, mut commands) = (false, false, 1);
-    let mut taken = Taken::new();
+    let mut verified = Verified::new();
     while trusted() == old {
         let site = bench.site();
         let result = bench.killed_at(commands, rotate_authorities(&site)).await;
-        all_know_each_other(bench, of_etcd, commands, &mut taken);
+        all_know_each_other(bench, of_etcd, commands, &mut verified);
         match result {
             // From here on, a run skips the earlier phases.
             None if !begun && trusted_by(of_etcd, "etcd/ca.crt") != old_of_etcd => {
@@ -59,7 +59,7 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
     assert!(trusted().len() == 1 && trusted() != old);
     let of_etcd_now = trusted_by(of_etcd, "etcd/ca.crt");
     assert!(of_etcd_now.len() == 1 && of_etcd_now != old_of_etcd);
-    all_know_each_other(bench, of_etcd, 0, &mut taken);
+    all_know_each_other(bench, of_etcd, 0, &mut verified);
     for node in of_etcd {
         let disk = bench.disk(node);
         assert!(!disk.join("etc/kubernetes/pki/next").exists(), "{node}");
@@ -72,10 +72,10 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
 }
 
 /// Verified pairs of a CA and a certificate. Most kills change none of them.
-type Taken = BTreeSet<(Vec<u8>, Vec<u8>)>;
+type Verified = BTreeSet<(Vec<u8>, Vec<u8>)>;
 
 /// Asserts that every node accepts the certificates that the others present.
-fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: &mut Taken) {
+fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, verified: &mut Verified) {
     let pki = |name: &str| format!("etc/kubernetes/pki/{name}.crt");
     let kubelet = "var/lib/kubelet/pki/kubelet-client-current.pem";
     let shown = [
@@ -92,13 +92,13 @@ fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: 
         for to in nodes {
             let trusted = bench.disk(to).join(pki(ca));
             let pair = (fs::read(trusted).unwrap(), shown.clone());
-            if !taken.contains(&pair) {
+            if !verified.contains(&pair) {
                 let result = verify(&pair.0, &pair.1);
                 assert!(
                     result.is_ok(),
                     "killed at command {commands}: {to} does not know {path} of {from}: {result:?}"
                 );
-                taken.insert(pair);
+                verified.insert(pair);
             }
         }
     }

@@ -9,7 +9,7 @@ use camino::Utf8PathBuf;
 use regent_model::config::UpgradeStrategy;
 
 use super::authorities::verify;
-use super::on_threads;
+use super::{on_cluster, on_threads};
 use crate::fake_cluster::bench::Bench;
 use crate::{Action, rotate_authorities};
 
@@ -65,8 +65,7 @@ fn assert_trusted(bench: &Bench, node: &str, ca: &[u8], after: &str) {
 /// CROSS-CERT
 #[test]
 fn the_cross_certificate_survives_every_reissue() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let old = rotate(&bench).await;
         // The released version left no such file.
         for node in ["m1", "m2", "m3"] {
@@ -154,8 +153,7 @@ fn an_in_place_upgrade_renews_certificates() {
 
 #[test]
 fn roots_kubeconfig_follows_a_renewal() {
-    on_threads(async || {
-        let bench = Bench::new(1, 0).founded().await;
+    on_cluster(1, 0, async |bench| {
         let (before, after) = renewal_changes_credentials(&bench);
         bench.write("m1", ROOT, &before);
         let renew = Action::Renew("m1".parse().unwrap());

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, on_cluster};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
 use crate::health;
@@ -211,8 +211,7 @@ const DAMAGES: [&[Damage]; 14] = [
 /// One `up` repairs each damage with the expected action, and touches nothing else.
 #[test]
 fn damage_is_repaired() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         let mut all = bench.steps();
         let cluster = bench.truth.cluster();
         for damages in DAMAGES {
@@ -248,8 +247,7 @@ fn damage_is_repaired() {
 /// These have no action of their own: `up` corrects them while it waits for health.
 #[test]
 fn kubeadms_objects_are_repaired() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let coredns = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
         let none = json!({ "spec": { "replicas": 0 } });
         bench.truth.patch(coredns, none);
@@ -290,8 +288,7 @@ fn remove(bench: &Bench, node: &str, paths: &[&str]) {
 /// Nodes keep their data across power cuts, a lost disk is recreated, and stopped nodes are reported at once.
 #[test]
 fn power_and_disks_are_lost() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         for node in ["m1", "w1"] {
             bench.cut(node).await;
         }
@@ -321,8 +318,7 @@ fn power_and_disks_are_lost() {
 /// If listing volumes is forbidden, the node must not be drained as if it had none.
 #[test]
 fn a_node_with_unknown_volumes_keeps_its_pods() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         fs::write(bench.shared("forbidden"), "").unwrap();
         let result = bench.act(Action::Drain("w1".parse().unwrap())).await;
         assert!(
@@ -336,8 +332,7 @@ fn a_node_with_unknown_volumes_keeps_its_pods() {
 /// The last copy of anything is never removed: `up` says what is missing, and the data stays.
 #[test]
 fn the_last_copy_stays() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let wal = bench.disk("m1").join("var/lib/etcd/member/wal/0.wal");
         let data = fs::read(&wal).unwrap();
         // A missing marker of regent's is no reason to touch the data.
@@ -359,8 +354,7 @@ fn the_last_copy_stays() {
 /// The health check reads the files on the node, so that it reports the configuration that really ran.
 #[test]
 fn a_node_with_other_files_than_planned_is_named() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let site = bench.site();
         let kubernetes = connect_api(&site).await.unwrap();
         assert_eq!(health(&site, &kubernetes).await.1, []);
@@ -375,8 +369,7 @@ fn a_node_with_other_files_than_planned_is_named() {
 /// A worker's server may also run an etcd that is not the cluster's.
 #[test]
 fn a_reset_keeps_etcd_data_on_a_node_without_a_member() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let log = "var/lib/etcd/member/wal/0.wal";
         bench.write("w1", log, "another etcd's");
         remove(&bench, "w1", &["etc/kubernetes/kubelet.conf"]);

@@ -6,7 +6,7 @@ use regent_infra::fault::{self, Component, FaultError, Impairment};
 use regent_infra::provider;
 use regent_infra::site::Site;
 
-use super::on_threads;
+use super::on_cluster;
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 
@@ -14,8 +14,7 @@ use crate::fake_cluster::bench::Bench;
 /// refused and not recorded.
 #[test]
 fn a_fault_is_on_record_until_it_is_over() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let w1 = "w1".parse().unwrap();
         let site = bench.site();
         for fault in fault::Fault::ALL {

@@ -32,18 +32,11 @@ fn another_layout_is_created_repaired_and_rotated() {
         }
         assert_ne!(fs::read(pki("w1").join("ca.crt")).unwrap(), old);
 
-        assert!(
-            bench
-                .disk("m2")
-                .join("var/lib/cluster-data/member")
-                .exists()
-        );
+        let has = |node, path| bench.disk(node).join(path).exists();
+        assert!(has("m2", "var/lib/cluster-data/member"));
         for node in ["m1", "m2", "w1"] {
             for default in ["etc/kubernetes/pki/ca.crt", "var/lib/etcd/member"] {
-                assert!(
-                    !bench.disk(node).join(default).exists(),
-                    "{node}: {default}"
-                );
+                assert!(!has(node, default), "{node}: {default}");
             }
         }
     });

@@ -7,7 +7,7 @@ use regent_model::config::{BalancerNodes, Endpoint};
 use regent_model::plan::Plan;
 use serde_json::json;
 
-use super::{assert_healthy, kill_when, on_threads, poll_every};
+use super::{assert_healthy, kill_when, on_cluster, on_threads, poll_every};
 use crate::actions::drain::evicted;
 use crate::fake_cluster::bench::Bench;
 use crate::fixture::assert_fails;
@@ -62,21 +62,14 @@ fn a_second_load_balancer_comes_and_goes() {
         let bench = Bench::new(3, 0);
         let one = || bench.up_without(&["lb2"]);
         one().await.unwrap();
-        let mut commands = 1;
-        while bench.killed_at(commands, bench.up()).await.is_none() {
-            commands += 3;
-            assert!(commands < 200, "it does not come to an end");
-        }
+        let points = || (1..200).step_by(3);
+        let _ = bench.killed_until_done(points(), || bench.up()).await;
         assert_healthy(&bench, "a load balancer came").await;
         // The holder of the endpoint's address hands it over before it is removed.
         bench.cut("lb1").await;
         bench.up().await.unwrap();
         assert!(bench.truth.has_endpoint("lb2"));
-        let mut commands = 1;
-        while bench.killed_at(commands, one()).await.is_none() {
-            commands += 3;
-            assert!(commands < 200, "it does not come to an end");
-        }
+        let _ = bench.killed_until_done(points(), one).await;
         assert_eq!(one().await.unwrap(), Outcome::Unchanged);
         assert!(bench.truth.has_endpoint("lb1"));
     });
@@ -103,21 +96,14 @@ fn control_plane_nodes_that_balance_come_and_go() {
         let two = fewer(2);
         killed_until_it_is(&bench, &two).await;
         assert_eq!(bench.up_to(&two).await.unwrap(), Outcome::Unchanged);
-        assert!(
-            ["m1", "m2"]
-                .iter()
-                .any(|node| bench.truth.has_endpoint(node))
-        );
+        assert!(bench.truth.has_endpoint("m1") || bench.truth.has_endpoint("m2"));
     });
 }
 
 /// Brings the cluster to another plan, killed a little later each time.
 async fn killed_until_it_is(bench: &Bench, plan: &Plan) {
-    let mut commands = 1;
-    while bench.killed_at(commands, bench.up_to(plan)).await.is_none() {
-        commands += 9;
-        assert!(commands < 300, "it does not come to an end");
-    }
+    let points = (1..300).step_by(9);
+    let _ = bench.killed_until_done(points, || bench.up_to(plan)).await;
 }
 
 /// A cluster from a plain `kubeadm init` gets an endpoint and two more control-plane nodes in place. It resumes after
@@ -223,8 +209,7 @@ fn mistaken(bench: &Bench) -> Plan {
 /// Only the resized nodes are recreated.
 #[test]
 fn nodes_are_resized() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         let before = bench.member_ids();
         bench.steps();
         let larger = bench.larger(&["m2", "lb2"]);
@@ -248,8 +233,7 @@ fn nodes_are_resized() {
 /// A resize that is killed after the first node can be rolled back.
 #[test]
 fn a_resize_is_rolled_back() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         let before = bench.record().plan;
         let larger = bench.larger(&["w1", "w2"]);
         let one_is_new = poll_every(10, || bench.record().plan != before);
@@ -267,8 +251,7 @@ fn a_resize_is_rolled_back() {
 /// Services are not updated until another controller leads, and a lease that is not released takes 15 s to expire.
 #[test]
 fn a_drained_node_releases_its_leader_lease() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let lease =
             "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
         let leads = json!({ "spec": { "holderIdentity": "m2_1" } });
@@ -283,8 +266,7 @@ fn a_drained_node_releases_its_leader_lease() {
 /// Pods that cannot be evicted keep their node. It is uncordoned when it is planned again.
 #[test]
 fn a_blocked_drain_is_rolled_back() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         bench.truth.forbid_eviction(true);
         let drained = async {
             let w2 = || bench.truth.object("/api/v1/nodes/w2");

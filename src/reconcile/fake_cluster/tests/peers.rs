@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{assert_healthy, kill_when, on_threads, poll_every};
+use super::{assert_healthy, kill_when, on_cluster, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::kubelets::{EXCLUDE_LB, TLS_BOOTSTRAP, mark, serves};
@@ -22,8 +22,7 @@ fn edit(bench: &Bench, name: &str, patch: Value) {
 /// NODE-ANNOTATIONS
 #[test]
 fn a_recreated_node_keeps_its_annotations_and_cordon() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         let annotations = json!({
             "example.com/owner": "team \"a\"",
             "csi.volume.kubernetes.io/nodeid": "{}",
@@ -120,8 +119,7 @@ fn a_label_that_the_file_gives_to_other_nodes_is_kept_too() {
 
 #[test]
 fn serving_certificates_are_approved_only_for_the_names_of_the_node() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let bootstrap = bench.truth.root.join("cluster").join(TLS_BOOTSTRAP);
         fs::write(&bootstrap, "").unwrap();
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);

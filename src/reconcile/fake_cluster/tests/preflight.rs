@@ -10,7 +10,7 @@ use regent_model::event::{Event, Events};
 use regent_model::plan::Plan;
 use serde_json::{Value, json};
 
-use super::{assert_healthy, on_threads, poll_every};
+use super::{assert_healthy, on_cluster, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
 use crate::fixture::{assert_contains, assert_fails};
 use crate::{Action, ReconcileError, replace};
@@ -51,10 +51,8 @@ fn protect_one_replica(bench: &Bench, node: &str) {
         "spec": { "minAvailable": 1, "selector": { "matchLabels": { "app": "db" } } },
         "status": { "expectedPods": 1, "desiredHealthy": 1, "currentHealthy": 1, "disruptionsAllowed": 0 },
     });
-    bench.truth.set_objects("poddisruptionbudgets", &[budget]);
-    bench
-        .truth
-        .set_objects("pods", &[pod("db-0", node, "ReplicaSet", "/var/log")]);
+    bench.set_objects("poddisruptionbudgets", &[budget]);
+    bench.set_objects("pods", &[pod("db-0", node, "ReplicaSet", "/var/log")]);
 }
 
 /// Asserts that an operation is refused with all of these words, and that it took no step.
@@ -87,20 +85,17 @@ async fn dry_run(bench: &Bench, plan: &Plan) -> String {
 /// HOSTPATH-DATA
 #[test]
 fn host_path_data_is_deleted_only_by_name() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         let file = bench.disk("w1").join("var/lib/db/table");
         bench.write("w1", "var/lib/db/table", "the only copy");
         bench.write("w1", "var/log/pods/0.log", "the only copy");
         fs::create_dir_all(bench.disk("w1").join("var/lib/agent/sockets")).unwrap();
-        bench.truth.set_objects(
-            "pods",
-            &[
-                pod("db-0", "w1", "ReplicaSet", "/var/lib/db"),
-                pod("logs", "w1", "DaemonSet", "/var/log"),
-                pod("agent", "w1", "DaemonSet", "/var/lib/agent"),
-            ],
-        );
+        let pods = [
+            pod("db-0", "w1", "ReplicaSet", "/var/lib/db"),
+            pod("logs", "w1", "DaemonSet", "/var/log"),
+            pod("agent", "w1", "DaemonSet", "/var/lib/agent"),
+        ];
+        bench.set_objects("pods", &pods);
         let words = [
             "/var/lib/db",
             "Pod shop/db-0",
@@ -131,14 +126,13 @@ fn host_path_data_is_deleted_only_by_name() {
 /// The workload is scaled to zero, or its pod has moved. Only the node's disk shows where it ran.
 #[test]
 fn data_that_no_pod_uses_now_is_found() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         bench.write("w1", "var/lib/db/table", "the only copy");
         let template = pod("db", "", "ReplicaSet", "/var/lib/db");
         let mut deployment =
             json!({ "metadata": template["metadata"], "spec": { "template": template } });
         deployment["spec"]["template"]["spec"]["nodeName"].take();
-        bench.truth.set_objects("deployments", &[deployment]);
+        bench.set_objects("deployments", &[deployment]);
         let words = ["would destroy /var/lib/db", "Deployment shop/db"];
         assert_refused(&bench, bench.replace("w1"), &words).await;
         bench.replace("w2").await.unwrap();
@@ -151,11 +145,8 @@ fn data_that_no_pod_uses_now_is_found() {
 /// PV-UNSEEN
 #[test]
 fn a_volume_that_match_fields_ties_to_a_node_is_found() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
-        bench
-            .truth
-            .set_objects("persistentvolumes", &[volume("data", "w1")]);
+    on_cluster(1, 1, async |bench| {
+        bench.set_objects("persistentvolumes", &[volume("data", "w1")]);
         let words = [
             "shop/orders (data) in /var/lib/pv",
             "--discard-data pv/data",
@@ -189,8 +180,7 @@ fn a_blocking_budget_is_refused_before_an_upgrade() {
 /// WEBHOOK-DOWN
 #[test]
 fn no_node_leaves_while_a_webhook_would_block_its_join() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let members = bench.truth.members();
         bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
         let words = ["bootstrap token", "vault.example.com"];
@@ -205,8 +195,7 @@ fn no_node_leaves_while_a_webhook_would_block_its_join() {
 /// The webhook's backend is on a node that is off. The preflight starts that node instead of refusing.
 #[test]
 fn a_stopped_node_is_started_before_a_webhook_counts_as_down() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         bench.cut("w2").await;
         bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
         let backend = async {
@@ -224,12 +213,9 @@ fn a_stopped_node_is_started_before_a_webhook_counts_as_down() {
 
 #[test]
 fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         protect_one_replica(&bench, "w1");
-        bench
-            .truth
-            .set_objects("persistentvolumes", &[volume("data", "w1")]);
+        bench.set_objects("persistentvolumes", &[volume("data", "w1")]);
         bench.truth.reject("nodes", Some(WEBHOOK_DOWN));
         let words = ["keep-db", "pv/data", "register Node w1"];
         assert_refused(&bench, bench.replace("w1"), &words).await;
@@ -247,8 +233,7 @@ fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
 /// SLOW-POD
 #[test]
 fn a_drain_that_times_out_uncordons_its_node() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         bench.truth.forbid_eviction(true);
         let warnings = Arc::new(Mutex::new(String::new()));
         let heard = Arc::clone(&warnings);
@@ -299,8 +284,7 @@ fn a_flag_with_one_nodes_address_is_refused() {
 
 #[test]
 fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let with = |path: &str| {
             bench.planned(|spec| {
                 spec.kubeadm.extra_args.api_server =
@@ -320,22 +304,15 @@ fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
 /// Each list is read once, in pages, however many nodes the operation touches. The last object counts like the first.
 #[test]
 fn a_large_cluster_is_listed_in_pages() {
-    on_threads(async || {
-        let bench = Bench::new(1, 2).founded().await;
+    on_cluster(1, 2, async |bench| {
         let node = |number, last| if number == last { "w2" } else { "elsewhere" };
         let pods = (1..=5000).map(|it| {
-            pod(
-                &format!("db-{it}"),
-                node(it, 5000),
-                "ReplicaSet",
-                "/var/lib/db",
-            )
+            let name = format!("db-{it}");
+            pod(&name, node(it, 5000), "ReplicaSet", "/var/lib/db")
         });
         let volumes = (1..=501).map(|it| volume(&format!("data-{it}"), node(it, 501)));
-        bench.truth.set_objects("pods", &pods.collect::<Vec<_>>());
-        bench
-            .truth
-            .set_objects("persistentvolumes", &volumes.collect::<Vec<_>>());
+        bench.set_objects("pods", &pods.collect::<Vec<_>>());
+        bench.set_objects("persistentvolumes", &volumes.collect::<Vec<_>>());
         bench.write("w2", "var/lib/db/table", "the only copy");
         let refusals = dry_run(&bench, &bench.larger(&["w1", "w2"])).await;
         assert_contains(&refusals, "shop/db-5000");

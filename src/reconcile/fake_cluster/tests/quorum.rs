@@ -6,10 +6,10 @@ use regent_model::name::NodeName;
 use regent_model::plan::BackupPlan;
 use regent_testing::authority::Authority;
 
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, on_cluster, on_threads};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
-use crate::fixture::assert_fails;
+use crate::fixture::{assert_contains, assert_fails};
 use crate::operations::adopted::LENT;
 use crate::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
 
@@ -17,16 +17,12 @@ use crate::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
 /// it.
 #[test]
 fn leaving_nodes_may_have_the_last_copy() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         wipe(&bench.disk("m1"));
         bench.cut("m1").await;
         let one = bench.planned(|spec| spec.control_plane.count = 1);
         let error = bench.up_to(&one).await.unwrap_err().to_string();
-        assert!(
-            error.contains("m2, m3, no longer in cluster.yaml"),
-            "{error}"
-        );
+        assert_contains(&error, "m2, m3, no longer in cluster.yaml");
         assert!(!error.contains("the data is lost"), "{error}");
         assert_eq!(bench.truth.members().len(), 3);
         let back = bench.up_to(&bench.truth.plan).await;
@@ -39,10 +35,9 @@ fn leaving_nodes_may_have_the_last_copy() {
 /// a quorum.
 #[test]
 fn a_lost_quorum_is_restored_from_the_survivor() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         let lost = ["m2", "m3"];
-        assert_fails(bench.restore(&lost).await, &["etcd has a quorum"]);
+        assert_fails(bench.restore(None, &lost).await, &["etcd has a quorum"]);
         let set_aside = |node: &str| bench.act(Action::SetAside(node.parse().unwrap()));
         assert_fails(set_aside("m2").await, &["its etcd member answers"]);
         for node in lost {
@@ -51,7 +46,7 @@ fn a_lost_quorum_is_restored_from_the_survivor() {
         assert_fails(set_aside("m1").await, &["its etcd member answers"]);
         set_aside("m2").await.unwrap();
         wipe(&bench.disk("m3"));
-        let result = bench.restore(&lost[..1]).await;
+        let result = bench.restore(None, &lost[..1]).await;
         assert_fails(result, &["--accept-data-loss m2,m3"]);
         // An earlier restore died after swapping the two directories. This is the only copy of the data from before it.
         let etcd = bench.disk("m1").join("var/lib/etcd");
@@ -60,7 +55,7 @@ fn a_lost_quorum_is_restored_from_the_survivor() {
         fs::write(restored.join("before-restore"), "").unwrap();
         fs::write(restored.join("earlier"), "").unwrap();
         bench.steps();
-        let done = bench.restore(&lost).await.unwrap();
+        let done = bench.restore(None, &lost).await.unwrap();
         assert_eq!(done.outcome, Outcome::Changed);
         let survivor = done.survivor.unwrap();
         assert_eq!(survivor.node.as_str(), "m1");
@@ -161,22 +156,21 @@ fn a_rebooted_survivor_is_recovered() {
 /// data.
 #[test]
 fn a_backup_restores_a_cluster_without_data() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         let backup = bench.backup();
-        let result = bench.restore_from(backup.clone(), &[]).await;
+        let result = bench.restore(Some(&backup), &[]).await;
         assert_fails(result, &["etcd has a quorum"]);
         for node in ["m2", "m3"] {
             bench.cut(node).await;
             wipe(&bench.disk(node));
         }
-        let result = bench.restore_from(backup.clone(), &["m2", "m3"]).await;
+        let result = bench.restore(Some(&backup), &["m2", "m3"]).await;
         assert_fails(result, &["the data on m1", "a backup would be older"]);
         bench.cut("m1").await;
         wipe(&bench.disk("m1"));
         assert_fails(bench.up().await, &["regent restore --from"]);
         bench.steps();
-        let done = bench.restore_from(backup.clone(), &[]).await.unwrap();
+        let done = bench.restore(Some(&backup), &[]).await.unwrap();
         assert_eq!(done.survivor.unwrap().revision, backup.about.revision);
         assert!(bench.steps().contains("recover etcd"));
         assert_healthy(&bench, "a backup").await;
@@ -213,8 +207,7 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
 /// The first node has no room for a backup. Its error is reported only if no other node succeeds.
 #[test]
 fn a_backup_falls_back_to_another_node() {
-    on_threads(async || {
-        let bench = Bench::new(2, 0).founded().await;
+    on_cluster(2, 0, async |bench| {
         bench.write("m1", "var/lib/regent/full", "");
         let (node, made, _) = back_up_now(&bench).await.unwrap();
         assert_eq!((node.as_str(), made.revision), ("m2", 7));
@@ -226,8 +219,7 @@ fn a_backup_falls_back_to_another_node() {
 /// A CA key that does not match its certificate passes the script's checks, but not the restore's.
 #[test]
 fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
-    on_threads(async || {
-        let bench = Bench::new(1, 0).founded().await;
+    on_cluster(1, 0, async |bench| {
         let disk = bench.disk("m1");
         let (_, made, _) = back_up_now(&bench).await.unwrap();
         assert_eq!(made.kubernetes, "v1.35.4");
@@ -252,12 +244,11 @@ fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
 /// A restore into a new lab is killed. The lab already identifies the cluster, so `up` must not create an empty one.
 #[test]
 fn no_empty_cluster_replaces_one_that_is_being_restored() {
-    on_threads(async || {
-        let bench = Bench::new(1, 0).founded().await;
+    on_cluster(1, 0, async |bench| {
         let backup = bench.backup();
         drop(bench);
         let bench = Bench::new(1, 0);
-        let begun = bench.restore_from(backup, &[]);
+        let begun = bench.restore(Some(&backup), &[]);
         assert!(bench.killed_at(2, begun).await.is_none());
         assert_fails(bench.up().await, &["the data is lost"]);
     });
@@ -266,8 +257,7 @@ fn no_empty_cluster_replaces_one_that_is_being_restored() {
 /// No member can join a full etcd, so a missing member must not block defragmentation.
 #[test]
 fn defragmentation_does_not_wait_for_a_missing_member() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let m2 = bench.truth.members().swap_remove(1);
         bench.truth.remove_member(&m2.id);
         let (done, _) = defragment(&bench.site()).await.unwrap();

@@ -6,7 +6,7 @@ use regent_model::config::{ClusterSpec, NodeGroup, PodFailover, Tuning};
 use regent_model::plan::{Plan, PlannedFile};
 use serde_json::json;
 
-use super::{kill_when, on_threads, poll_every};
+use super::{kill_when, on_cluster, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fixture::{assert_contains, assert_fails};
@@ -170,8 +170,7 @@ fn write_default_timers(bench: &Bench) {
 /// TUNING-FIXED
 #[test]
 fn timers_change_both_ways_without_recreating_a_node() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         write_default_timers(&bench);
         let other = bench.planned(|spec| {
             spec.load_balancer.tuning = Tuning::Fastest;
@@ -237,8 +236,7 @@ fn etcd_nodes_get_new_timers_in_place() {
 
 #[test]
 fn a_node_that_is_resized_with_new_timers_is_still_recreated() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         write_default_timers(&bench);
         let plan = bench.planned(|spec| {
             (spec.workers.cpus, spec.pod_failover) = (4, Some(PodFailover::Stock));

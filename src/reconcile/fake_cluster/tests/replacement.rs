@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{assert_healthy, kill_when, on_threads, poll_every};
+use super::{assert_healthy, kill_when, on_cluster, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
 use crate::fixture::{assert_fails, lost_image};
@@ -13,8 +13,7 @@ use crate::replace;
 /// Any node can be replaced, including the first, unless it has the last copy of etcd's data.
 #[test]
 fn nodes_are_replaced() {
-    on_threads(async || {
-        let bench = Bench::new(3, 1).founded().await;
+    on_cluster(3, 1, async |bench| {
         let cluster = bench.truth.cluster();
         let member = |node: &str| {
             let mut members = bench.truth.members().into_iter();
@@ -65,8 +64,7 @@ fn nodes_are_replaced() {
 /// The first member has just booted, and its API server would deny kubeadm's requests for the join.
 #[test]
 fn a_join_avoids_an_api_server_that_is_starting() {
-    on_threads(async || {
-        let bench = Bench::new(2, 1).founded().await;
+    on_cluster(2, 1, async |bench| {
         let starting = bench.shared("starting-m1");
         fs::write(&starting, "").unwrap();
         bench.replace("w1").await.unwrap();
@@ -78,8 +76,7 @@ fn a_join_avoids_an_api_server_that_is_starting() {
 /// The old node must not be removed if the image archives for the new one are missing or changed.
 #[test]
 fn a_node_is_not_replaced_without_its_image_archives() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let archive = bench.truth.root.join("app.tar");
         let whole = fs::read(&archive).unwrap();
         bench.steps();
@@ -101,8 +98,7 @@ fn a_node_is_not_replaced_without_its_image_archives() {
 /// The old node must not be removed if the store has lost the new one's boot image.
 #[test]
 fn a_node_is_not_replaced_without_a_boot_image() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let lost = lost_image();
         let (site, w1) = (bench.site(), "w1".parse().unwrap());
         let result = Box::pin(replace(&site, &lost, &w1)).await;

@@ -14,7 +14,7 @@ use regent_model::plan::{NodeRole, difference};
 
 use super::super::bench::Bench;
 use super::super::crowd::Crowd;
-use super::{assert_healthy, on_threads};
+use super::{assert_healthy, on_cluster, on_threads};
 use crate::actions::connectivity;
 use crate::lookup::connect_api;
 use crate::observe::state::ObservedState;
@@ -118,8 +118,7 @@ fn assert_linear(part: &str, small: usize, large: usize) {
 
 #[test]
 fn observing_and_planning_500_nodes_is_linear_with_bounded_connections() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let (small, large) = (cost(&bench, 125).await, cost(&bench, 500).await);
         for (part, (uses, _)) in &small.parts.0 {
             assert_linear(part, *uses, large.parts.0[part].0);
@@ -161,8 +160,7 @@ fn a_lab_with_many_workers_comes_up() {
 #[test]
 #[ignore = "a benchmark: `just bench-planning`"]
 fn time_of_observing_and_planning() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         for nodes in [125, 250, 500] {
             let cost = cost(&bench, nodes).await;
             println!(
@@ -183,8 +181,7 @@ fn removing_more_workers_lists_all_pods_and_workloads_no_more_often() {
         let lists = async |removed: &[&str]| {
             let bench = Bench::new(1, 3).founded().await;
             bench.up_without(removed).await.unwrap();
-            ["pods", "statefulsets"]
-                .map(|it| bench.truth.read_shared(&format!("pages-of-{it}")).len())
+            ["pods", "statefulsets"].map(|it| bench.truth.pages_served(it))
         };
         let few = lists(&["w3"]).await;
         assert!(few.iter().all(|lists| *lists > 0), "{few:?}");

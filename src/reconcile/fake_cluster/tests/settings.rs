@@ -6,7 +6,7 @@ use regent_model::config::{SecretsCipher, Taint};
 use regent_model::plan::render::kubeadm::encryption_keys;
 
 use super::secrets::FILE;
-use super::{assert_healthy, kill_when, on_threads, poll_every};
+use super::{assert_healthy, kill_when, on_cluster, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fixture::assert_fails;
@@ -15,8 +15,7 @@ use crate::fixture::assert_fails;
 /// cluster starts to encrypt Secrets this way, and no API server meets a Secret that it cannot read.
 #[test]
 fn flags_and_encryption_come_node_by_node() {
-    on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
+    on_cluster(3, 0, async |bench| {
         let before = bench.truth.members();
         let plan = bench.planned(|spec| {
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
@@ -76,8 +75,7 @@ fn only_rejected_manifests_are_reported() {
 /// Labels and taints are added and removed without recreating the node.
 #[test]
 fn labels_and_taints_come_to_nodes_that_stay() {
-    on_threads(async || {
-        let bench = Bench::new(1, 1).founded().await;
+    on_cluster(1, 1, async |bench| {
         let cluster = bench.truth.cluster();
         let plan = bench.planned(|spec| {
             spec.workers.labels = [("disk".to_owned(), "ssd".to_owned())].into();

@@ -54,10 +54,10 @@ fn the_old_key_outlives_the_longest_token() {
     on_threads(async || {
         let bench = rotated(71).await;
         let calico = pod("calico-node", "Running", 86400);
-        bench.truth.set_objects("pods", &[calico]);
+        bench.set_objects("pods", &[calico]);
         assert_eq!(hours_left(&bench).await, Some(23));
         // The same token may come from the TokenRequest API.
-        bench.truth.set_objects("pods", &[]);
+        bench.set_objects("pods", &[]);
         assert_eq!(hours_left(&bench).await, Some(23));
 
         // The longest one is on the second page.
@@ -66,13 +66,13 @@ fn the_old_key_outlives_the_longest_token() {
             pod("done", "Succeeded", 999_999),
             pod("long", "Running", 72 * 3600),
         ]);
-        bench.truth.set_objects("pods", &pods);
+        bench.set_objects("pods", &pods);
         assert_eq!(hours_left(&bench).await, Some(71));
 
         let requests = json!([{ "audience": "vault", "expirationSeconds": 96 * 3600 }]);
         let driver =
             json!({ "metadata": { "name": "csi" }, "spec": { "tokenRequests": requests } });
-        bench.truth.set_objects("csidrivers", &[driver]);
+        bench.set_objects("csidrivers", &[driver]);
         assert_eq!(hours_left(&bench).await, Some(95));
 
         let command = [
@@ -100,9 +100,7 @@ fn an_api_server_restart_does_not_restart_the_wait() {
 fn a_chosen_lifetime_overrides_the_clusters() {
     on_threads(async || {
         let bench = rotated(30 * 60).await;
-        bench
-            .truth
-            .set_objects("pods", &[pod("long", "Running", 72 * 3600)]);
+        bench.set_objects("pods", &[pod("long", "Running", 72 * 3600)]);
         for (hours, stays) in [(31, true), (29, false)] {
             let chosen = Some(SignedDuration::from_hours(hours));
             let signed = rotate_service_account_key_with(&bench.site(), chosen).await;

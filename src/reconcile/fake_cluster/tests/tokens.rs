@@ -3,28 +3,19 @@
 use std::fs;
 
 use super::token_lifetime::{MANIFEST, age};
-use super::{assert_healthy, on_threads};
-use crate::fake_cluster::bench::Bench;
+use super::{assert_healthy, on_cluster};
 use crate::{Outcome, rotate_service_account_key};
 
 /// A rotation resumes after a kill at any point. The old key stays as long as pods have tokens that it signed.
 #[test]
 fn service_account_key_rotation() {
-    on_threads(async || {
-        let bench = Bench::new(2, 0).founded().await;
+    on_cluster(2, 0, async |bench| {
         let key = "etc/kubernetes/pki/sa.key";
         for node in ["m1", "m2"] {
             age(&bench, node, MANIFEST, 60);
         }
-        let mut commands = 1;
-        let signed = loop {
-            let site = bench.site();
-            let rotation = rotate_service_account_key(&site);
-            match bench.killed_at(commands, rotation).await {
-                Some(signed) => break signed.unwrap(),
-                None => commands += 3,
-            }
-        };
+        let rotate = async || rotate_service_account_key(&bench.site()).await.unwrap();
+        let (commands, signed) = bench.killed_until_done((1..).step_by(3), &rotate).await;
         assert!(commands > 10, "killed only until command {commands}");
         assert_eq!((signed.key, signed.old_until.is_some()), (2, true));
         let numbers = |node: &str| -> Vec<String> {
@@ -51,10 +42,10 @@ fn service_account_key_rotation() {
         let clock = bench.truth.root.join("programs/date");
         let behind = "#!/bin/sh\nexec /usr/bin/date --date='25 hours ago' \"$@\"\n";
         regent_testing::write_scripts(&[(&clock, behind)]);
-        let signed = rotate_service_account_key(&bench.site()).await.unwrap();
+        let signed = rotate().await;
         assert!(signed.old_until.is_some(), "{signed:?}");
         fs::remove_file(clock).unwrap();
-        let signed = rotate_service_account_key(&bench.site()).await.unwrap();
+        let signed = rotate().await;
         assert_eq!((signed.key, signed.old_until), (2, None));
         assert_eq!(["m1", "m2"].map(numbers), [["2"], ["2"]]);
         assert_healthy(&bench, "another key").await;

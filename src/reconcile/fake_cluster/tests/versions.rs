@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{kill_when, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
-use crate::fixture::assert_fails;
+use crate::fixture::{assert_contains, assert_fails};
 use crate::operations::upgrade;
 use crate::{Outcome, ReconcileError};
 
@@ -49,14 +49,10 @@ fn an_upgrade_recreates_every_node() {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
         are_refused_first(&bench, &newer).await;
         let before = bench.truth.members();
-        let (mut commands, mut kills) = (60, 0);
-        loop {
-            match bench.killed_at(commands, bench.up_to(&newer)).await {
-                Some(result) => break assert_eq!(result.unwrap(), Outcome::Changed),
-                None => (commands, kills) = (commands + 80, kills + 1),
-            }
-        }
-        assert!(kills > 1, "killed only {kills} times");
+        let upgrade = async || bench.up_to(&newer).await.unwrap();
+        let (commands, outcome) = bench.killed_until_done((60..).step_by(80), upgrade).await;
+        assert_eq!(outcome, Outcome::Changed);
+        assert!(commands > 60 + 80, "killed fewer than two times");
         let after = bench.truth.members();
         assert!(after.len() == 3 && after.iter().all(|member| !before.contains(member)));
         assert_is_of(&bench, &newer).await;
@@ -69,7 +65,7 @@ fn an_upgrade_recreates_every_node() {
 fn a_node_that_has_left_returns_with_the_new_version() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
-        let proxy = has_a_proxy(&bench);
+        let proxy = set_proxy_image(&bench);
         let has_left = poll_every(1, || bench.truth.members().len() != 3);
         kill_when(has_left, bench.up_to(&newer)).await;
         bench.cut("m2").await;
@@ -82,7 +78,7 @@ fn a_node_that_has_left_returns_with_the_new_version() {
 }
 
 /// Gives kube-proxy the image of the cluster's first version, and returns the image's name.
-fn has_a_proxy(bench: &Bench) -> String {
+fn set_proxy_image(bench: &Bench) -> String {
     let version = bench.truth.plan.kubernetes.tag();
     let proxy = format!("registry.k8s.io/kube-proxy:{version}");
     let containers = json!([{ "name": "kube-proxy", "image": proxy }]);
@@ -110,10 +106,7 @@ async fn are_refused_first(bench: &Bench, newer: &Plan) {
     fs::write(bench.shared("alone"), "m2").unwrap();
     let foreseen = bench.refusals(newer).await;
     let messages: Vec<_> = foreseen.iter().map(ToString::to_string).collect();
-    assert!(
-        messages[0].contains("written through it: spare"),
-        "{messages:?}"
-    );
+    assert_contains(&messages[0], "written through it: spare");
     assert!(messages[1].contains("again: default/alone"), "{messages:?}");
     let refused = bench.up_to(newer).await;
     assert!(
@@ -135,22 +128,18 @@ fn an_in_place_upgrade_keeps_every_node() {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 1).await;
         let members = bench.truth.members();
         stops_at_a_full_disk(&bench, &newer).await;
-        let mut commands = 1;
-        loop {
-            match bench.killed_at(commands, bench.up_to(&newer)).await {
-                Some(result) => break assert_eq!(result.unwrap(), Outcome::Changed),
-                None => commands += 7,
-            }
-        }
+        let upgrade = async || bench.up_to(&newer).await.unwrap();
+        let (commands, outcome) = bench.killed_until_done((1..).step_by(7), upgrade).await;
+        assert_eq!(outcome, Outcome::Changed);
         assert!(commands > 30, "killed only until command {commands}");
         assert_eq!(bench.truth.members(), members);
         assert_is_of(&bench, &newer).await;
-        keeps_the_disk_of_who_is_off(&bench, &newer).await;
+        keeps_a_stopped_nodes_disk(&bench, &newer).await;
     });
 }
 
 /// A stopped node whose Node was deleted reports no version. It must not be recreated as outdated.
-async fn keeps_the_disk_of_who_is_off(bench: &Bench, plan: &Plan) {
+async fn keeps_a_stopped_nodes_disk(bench: &Bench, plan: &Plan) {
     let kept = bench.disk("w1").join("var/lib/kept");
     fs::write(&kept, "").unwrap();
     bench.cut("w1").await;
@@ -190,11 +179,11 @@ async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
 fn a_failed_node_blocks_neither_rollback_nor_retry() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 0).await;
-        let mended = bench.planned(|spec| {
+        let corrected = bench.planned(|spec| {
             spec.kubernetes = newer.kubernetes;
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
         });
-        for way in [&bench.truth.plan, &mended] {
+        for way in [&bench.truth.plan, &corrected] {
             m1_does_not_come_up(&bench, &newer).await;
             assert_eq!(bench.up_to(way).await.unwrap(), Outcome::Changed);
             assert_is_of(&bench, way).await;
@@ -235,7 +224,7 @@ fn servers_need_no_images_of_the_version_before() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 1, 0).await;
         let old = bench.record().image.unwrap();
-        has_a_proxy(&bench);
+        set_proxy_image(&bench);
         let mut site = bench.site();
         upgrade::begin(&site, &old).unwrap();
         site.plan = newer;
