@@ -4,13 +4,9 @@ use std::fmt::{Debug, Display};
 
 use regent_clients::kubernetes::NodeStatus;
 use regent_store::image::NodeImage;
+pub(crate) use regent_testing::assert_contains;
 
 use crate::{Api, ApiObservation, Inside, NodeObservation, ObservedState};
-
-#[track_caller]
-pub(crate) fn assert_contains(text: &str, part: &str) {
-    assert!(text.contains(part), "no {part:?} in: {text}");
-}
 
 /// Asserts that a result is an error whose message has all of these parts.
 #[track_caller]

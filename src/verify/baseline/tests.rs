@@ -2,7 +2,7 @@ use std::convert::identity;
 use std::sync::LazyLock;
 
 use super::*;
-use crate::fixture::{Scratch, evidence};
+use crate::fixture::{TempDir, evidence};
 
 /// The write outage in milliseconds after losing the etcd leader's node: twelve runs on two cores, with four Kubernetes
 /// versions.
@@ -227,7 +227,7 @@ fn a_host_has_time_to_settle() {
 
 #[test]
 fn what_cannot_be_compared_is_refused() {
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     let path = directory.join("baseline.json");
     let kept = runs(&mut Noise(3), 5, 0.0);
     kept.write(&path).unwrap();

@@ -14,7 +14,7 @@ use self::servers::{Cluster, web};
 use super::*;
 use crate::clock::Moment;
 use crate::evidence::Phases;
-use crate::fixture::{Scratch, assert_contains};
+use crate::fixture::{TempDir, assert_contains};
 use crate::observation::Occurrence;
 
 /// Parses the items of `checks`.
@@ -58,7 +58,7 @@ async fn pause(millis: u64) {
 
 #[tokio::test]
 async fn requests_have_the_outcome_that_a_pod_would_see() {
-    let (cluster, directory) = (Cluster::new().await, Scratch::new());
+    let (cluster, directory) = (Cluster::new().await, TempDir::new());
     let (plain, _server) = web(None).await;
     let certified = rcgen::generate_simple_self_signed(["shop.default".to_owned()]).unwrap();
     std::fs::write(directory.join("ca.crt"), certified.cert.pem()).unwrap();
@@ -166,7 +166,7 @@ async fn a_node_that_forbids_forwarding_is_no_outage() {
 
 #[tokio::test]
 async fn a_ledger_finds_a_loss_among_older_records() {
-    let (cluster, directory) = (Cluster::new().await, Scratch::new());
+    let (cluster, directory) = (Cluster::new().await, TempDir::new());
     let file = directory.join("rows");
     let older: String = (0..2000).map(|number| format!("| {number} |\n")).collect();
     std::fs::write(&file, &older).unwrap();
@@ -193,7 +193,7 @@ async fn a_ledger_whose_commands_do_not_fit_is_not_ready() {
 
 #[tokio::test]
 async fn a_command_reaches_a_service_and_is_awaited_within_its_budget() {
-    let (cluster, directory) = (Cluster::new().await, Scratch::new());
+    let (cluster, directory) = (Cluster::new().await, TempDir::new());
     let (port, _server) = web(None).await;
     let script = "[ ! -e down ] && [ $KUBECONFIG = /admin.conf ] && exec 3<>/dev/tcp/$WEB_HOST/$(WEB_PORT) \
                   && printf \"GET / HTTP/1.0\\r\\n\\r\\n\" >&3 && grep -q 200 <&3";
@@ -237,7 +237,7 @@ fn a_fault_that_leaves_no_node_is_known_in_advance() {
 
 #[test]
 fn an_unusable_program_is_refused_before_the_run() {
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     std::fs::write(directory.join("order.sh"), "").unwrap();
     for (program, expected) in [
         ("./typo.sh", "there is no file"),

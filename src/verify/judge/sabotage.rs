@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use super::*;
 use crate::evidence::EvidenceError;
 use crate::fixture::{
-    FAULT, HEAL, Scratch, assert_contains, assert_passes, assert_ruling, domain, evidence, exited,
+    FAULT, HEAL, TempDir, assert_contains, assert_passes, assert_ruling, domain, evidence, exited,
     judged, node, observed, pod_requests, requests, time_out,
 };
 use crate::history::Fate;
@@ -62,7 +62,7 @@ fn grade(verdict: &Verdict) -> Grade {
 /// Evidence in another format must not be judged by this version's rules.
 #[test]
 fn evidence_of_another_format_is_refused() {
-    let directory = &Scratch::new();
+    let directory = &TempDir::new();
     evidence().write(directory).unwrap();
     let run = directory.join("run.json");
     let text = std::fs::read_to_string(&run).unwrap();
@@ -310,7 +310,7 @@ fn void_runs() {
 
 #[test]
 fn evidence_of_another_cluster_is_refused() {
-    let (own, other) = (Scratch::new(), Scratch::new());
+    let (own, other) = (TempDir::new(), TempDir::new());
     let mut foreign = evidence();
     foreign.run.cluster = "other".parse().unwrap();
     foreign.samples.truncate(4000);

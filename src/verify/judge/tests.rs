@@ -2,7 +2,7 @@ use super::sabotage::{after, fails_with, is_void_with};
 use super::*;
 use crate::evidence::Workload;
 use crate::fixture::{
-    FAULT, HEAL, Scratch, assert_contains, assert_passes, assert_ruling, evidence, fail_requests,
+    FAULT, HEAL, TempDir, assert_contains, assert_passes, assert_ruling, evidence, fail_requests,
     judged, requests,
 };
 use crate::observation::{Observation, Occurrence, PodState};
@@ -261,7 +261,7 @@ fn a_lost_workers_pods_are_followed() {
 
 #[test]
 fn a_verdict_survives_its_files() {
-    let path = &Scratch::new();
+    let path = &TempDir::new();
     let evidence = evidence();
     evidence.write(path).unwrap();
     assert_eq!(Evidence::read(path).unwrap(), evidence);
@@ -275,7 +275,7 @@ fn a_verdict_survives_its_files() {
 
 #[test]
 fn damaged_evidence_is_named() {
-    let path = &Scratch::new();
+    let path = &TempDir::new();
     evidence().write(path).unwrap();
     std::fs::write(path.join("events.jsonl"), "{}\n").unwrap();
     let error = crate::evaluate(path).unwrap_err().to_string();

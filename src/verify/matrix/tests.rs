@@ -3,7 +3,7 @@ use std::time::Duration;
 use regent_model::config::{self, Machine};
 
 use super::*;
-use crate::fixture::{Scratch, assert_contains, cell_with, evidence, matrix_of, seen_grade};
+use crate::fixture::{TempDir, assert_contains, cell_with, evidence, matrix_of, seen_grade};
 use crate::judge::judge;
 use crate::report::tests::snapshot;
 use crate::sample::Probe;
@@ -321,7 +321,7 @@ fn a_matrix_has_a_test_case_for_each_cell() {
 
 #[test]
 fn a_matrix_of_a_newer_format_is_not_resumed() {
-    let directory = &Scratch::new();
+    let directory = &TempDir::new();
     let mut matrix = filled();
     // Older files do not name their cluster.
     for cluster in [None, Some("demo".parse().unwrap())] {

@@ -83,12 +83,12 @@ fn is_fine_or_open(cell: &Cell) -> bool {
 mod tests {
     use super::*;
     use crate::evidence::pretty;
-    use crate::fixture::{Scratch, assert_contains, evidence, matrix_of, seen_grade};
+    use crate::fixture::{TempDir, assert_contains, evidence, matrix_of, seen_grade};
     use crate::judge;
 
     #[test]
     fn a_run_is_found_whatever_its_directory_is_called() {
-        let directory = &Scratch::new();
+        let directory = &TempDir::new();
         let run = directory.join("50% of #12?");
         std::fs::create_dir(&run).unwrap();
         let verdict = pretty(&judge(&evidence()));
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_matrix_that_went_worse_fails_before_its_end() {
-        let directory = &Scratch::new();
+        let directory = &TempDir::new();
         let mut matrix = matrix_of("faults: [kill, pause], targets: [m1], expect: survives");
         let at = directory.join("matrix");
         std::fs::create_dir(&at).unwrap();

@@ -98,11 +98,11 @@ fn file(directory: &Utf8Path, path: &str) -> io::Result<(&'static str, Vec<u8>)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scratch;
+    use crate::fixture::TempDir;
 
     #[test]
     fn only_what_is_below_the_directory_is_shown_and_only_here() {
-        let root = &Scratch::new();
+        let root = &TempDir::new();
         let directory = root.join("evidence");
         std::fs::create_dir_all(directory.join("run")).unwrap();
         std::fs::write(directory.join("run/the report.html"), "<p>").unwrap();

@@ -8,7 +8,7 @@ use super::svg::draw;
 use crate::clock::Moment;
 use crate::evidence::{Evidence, FaultRecord, pretty};
 use crate::fixture::{
-    FAULT, HEAL, Scratch, assert_contains, changed, evidence, exited, stall_host,
+    FAULT, HEAL, TempDir, assert_contains, changed, evidence, exited, stall_host,
 };
 use crate::history::{Answer, Ask};
 use crate::in_cluster_probes::Dependency;
@@ -182,7 +182,7 @@ fn a_page_stays_small_however_long_an_outage_is() {
 /// The list of runs links to the page of every run that has a verdict.
 #[test]
 fn a_run_has_its_page_before_its_verdict() {
-    let out = &Scratch::new();
+    let out = &TempDir::new();
     std::fs::create_dir(out.join("report.html")).unwrap();
     let evidence = evidence();
     write(&evidence, &judge(&evidence), out).unwrap_err();

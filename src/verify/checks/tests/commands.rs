@@ -6,7 +6,7 @@ use regent_model::wait::Wait;
 
 use super::pause;
 use crate::checks::command::{Commands, MAX_OUTPUT};
-use crate::fixture::Scratch;
+use crate::fixture::TempDir;
 
 fn shell(script: &str) -> Vec<String> {
     ["sh", "-c", script].map(str::to_owned).into()
@@ -16,7 +16,7 @@ fn shell(script: &str) -> Vec<String> {
 const LEAVES_A_CHILD: &str = "sleep 60 & echo $! >new; mv new pid;";
 
 /// Waits until the process in the file `pid` has ended, and removes the file.
-async fn assert_child_ends(directory: &Scratch) {
+async fn assert_child_ends(directory: &TempDir) {
     let pid = std::fs::read_to_string(directory.join("pid")).unwrap();
     std::fs::remove_file(directory.join("pid")).unwrap();
     let stat = format!("/proc/{}/stat", pid.trim());
@@ -28,7 +28,7 @@ async fn assert_child_ends(directory: &Scratch) {
 
 #[tokio::test]
 async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     let commands = Commands::start(&directory, Vec::new(), None).unwrap();
     for (rest, seconds, outcome, detail) in [
         ("echo stuck; wait", 1, "timeout", "timeout of 1s: stuck"),
@@ -58,7 +58,7 @@ async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
 
 #[tokio::test]
 async fn arguments_reach_the_program_without_a_shell() {
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     let commands = Commands::start(&directory, Vec::new(), Some("/bin/sh".into())).unwrap();
     let words = ["kubectl", "-c", "echo \"$0\" $PORT", "$(PORT); $(date) *"].map(str::to_owned);
     let variables = [("PORT".to_owned(), "7".to_owned())];
@@ -78,7 +78,7 @@ async fn commands_end_with_a_killed_regent() {
         let limit = Duration::from_secs(30);
         return drop(commands.run(&words, &[], limit, MAX_OUTPUT).await);
     }
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     let test = "checks::tests::commands::commands_end_with_a_killed_regent";
     let mut regent = tokio::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
@@ -96,7 +96,7 @@ async fn commands_end_with_a_killed_regent() {
 
 #[tokio::test]
 async fn a_program_that_regent_finds_starts_even_if_path_lacks_it() {
-    let directory = Scratch::new();
+    let directory = TempDir::new();
     let environment = vec![("PATH".to_owned(), directory.to_string())];
     let commands = Commands::start(&directory, environment, None).unwrap();
     let (words, limit) = (shell("echo ok"), Duration::from_secs(20));

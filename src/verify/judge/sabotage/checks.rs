@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{fails_with, grade, is_void_with};
 use crate::checks::Line;
 use crate::checks::fixture::{FIRST_RECORD, add, definition, failing};
-use crate::fixture::{Scratch, assert_contains, assert_passes, evidence, judged, matrix_of};
+use crate::fixture::{TempDir, assert_contains, assert_passes, evidence, judged, matrix_of};
 use crate::{
     Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Verdict, brief, compare,
     compared_with_checks, evaluate, is_bearable, judge, report, series,
@@ -221,7 +221,7 @@ fn a_ledger_reports_lost_records() {
         ledger(e, |_, _| {});
         e.optional.checks.pop();
     });
-    let (mut lost, directory) = (evidence(), &Scratch::new());
+    let (mut lost, directory) = (evidence(), &TempDir::new());
     ledger(&mut lost, lose_one);
     report::write(&lost, &judge(&lost), directory).unwrap();
     let timeline = std::fs::read_to_string(directory.join("timeline.svg")).unwrap();
@@ -238,7 +238,7 @@ fn a_ledger_reports_lost_records() {
 fn next_to_a_ledger_the_writes_of_the_api_are_named() {
     let mut lost = evidence();
     ledger(&mut lost, lose_one);
-    let (verdict, directory) = (judge(&lost), &Scratch::new());
+    let (verdict, directory) = (judge(&lost), &TempDir::new());
     report::write(&lost, &verdict, directory).unwrap();
     let page = std::fs::read_to_string(directory.join("report.html")).unwrap();
     assert!(page.contains("no acknowledged API write was lost"));
@@ -257,7 +257,7 @@ fn checks_appear_in_every_output_as_text() {
         failing(0..3000, "x"),
     );
     let verdict = judge(&evidence);
-    let directory = &Scratch::new();
+    let directory = &TempDir::new();
     evidence.write(directory).unwrap();
     report::write(&evidence, &verdict, directory).unwrap();
     assert_eq!(evaluate(directory).unwrap(), verdict);

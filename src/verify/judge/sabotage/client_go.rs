@@ -124,7 +124,7 @@ fn without_a_budget_client_go_changes_no_verdict() {
 fn client_go_budgets_reach_junit_and_survive_the_files() {
     let mut evidence = with_budgets();
     stall(&mut evidence, "m3", 20 * S, 23 * S);
-    let directory = &Scratch::new();
+    let directory = &TempDir::new();
     evidence.write(directory).unwrap();
     let verdict = crate::evaluate(directory).unwrap();
     assert_eq!(verdict, judge(&evidence));

@@ -1,7 +1,7 @@
 //! Sabotage of the user's workloads: it changes the verdict only where a budget is set.
 
 use crate::evidence::{Evidence, EvidenceError};
-use crate::fixture::{Scratch, assert_contains};
+use crate::fixture::{TempDir, assert_contains};
 use crate::judge::{ReasonKind, judge};
 use crate::matrix::Grade;
 use crate::verdict::Ruling;
@@ -112,7 +112,7 @@ fn a_matrix_grades_workloads_by_when_they_recover() {
 
 #[test]
 fn the_recording_is_stored_and_cannot_be_swapped() {
-    let directory = &Scratch::new();
+    let directory = &TempDir::new();
     let (mut evidence, file) = (
         affected("services: {default/shop: 1s}"),
         directory.join("workloads.jsonl"),
