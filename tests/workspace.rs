@@ -1,4 +1,4 @@
-//! The workspace compiles each dependency once.
+//! The workspace compiles each dependency once, and its tools' settings are current.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -42,5 +42,14 @@ fn the_binary_and_every_crate_s_tests_share_their_dependencies() {
             other.is_empty(),
             "{name} has other features than the workspace: {other:#?}\nSee \"Unused\" in Cargo.toml and in src/testing/Cargo.toml."
         );
+    }
+}
+
+/// CANNOT-FAIL. cargo-mutants ignores a pattern that matches nothing.
+#[test]
+fn every_file_to_mutate_exists() {
+    let quoted = include_str!("../.cargo/mutants.toml").split('"');
+    for file in quoted.filter(|it| it.ends_with(".rs")) {
+        assert!(std::path::Path::new(file).exists(), "{file}");
     }
 }
