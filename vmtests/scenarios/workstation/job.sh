@@ -20,7 +20,7 @@ end
 
 docker import /opt/image.tar job
 # Docker loads it at its start up to version 27.2.
-modprobe --remove xt_physdev br_netfilter
+rmmod br_netfilter
 test ! -e /proc/sys/net/bridge
 docker run --rm --privileged --cgroupns=host --volume /var/lib/regent:/var/lib/regent --volume "$PWD:/job" --workdir /job \
 	--env REGENT_SOURCE=build --env "REGENT_DEB=$1" --env "REGENT_SHA256=$(curl --silent "$1" | sha256sum | cut -d ' ' -f 1)" \
