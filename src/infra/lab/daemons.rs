@@ -13,6 +13,9 @@ use crate::provider::{self, ProviderError};
 /// The daemons, in the order of their start, and their sockets.
 const DAEMONS: [(&str, &str); 2] = [("virtlogd", "virtlogd-sock"), ("libvirtd", "libvirt-sock")];
 
+/// Before a container starts, libvirt closes every possible file descriptor in turn. Docker may allow a billion.
+const LIMIT_FILES: &str = r#"[ "$(ulimit -Hn)" -le 1048576 ] || ulimit -n 1048576"#;
+
 impl Holder {
     /// Starts each libvirt daemon that does not answer, and returns their names. `uri` is libvirtd's address.
     pub(super) fn ensure_daemons(self, uri: &str) -> Result<Vec<&'static str>, LabError> {
@@ -27,7 +30,7 @@ impl Holder {
             if self.answers(socket) {
                 continue;
             }
-            let script = format!("{LEAVE_SESSION}exec timeout 30 {daemon} --daemon");
+            let script = format!("{LEAVE_SESSION}{LIMIT_FILES}; exec timeout 30 {daemon} --daemon");
             let output = self
                 .command("sh")
                 .args(["-c", &script])
