@@ -135,7 +135,7 @@ pub fn the_ci_example_gives_pods_dns(host: &Servers) -> Result {
 pub fn libvirt_starts_a_kvm_domain_under_apparmor(host: &Servers) -> Result {
     const PRIVATE: &str =
         "qemu:///system?socket=/var/lib/regent/labs/kvm/libvirt/run/libvirt/libvirt-sock";
-    host.on(1, include_str!("../../examples/system-libvirt.sh"))?;
+    host.on(1, include_str!("../../examples/libvirt/prepare.sh"))?;
     let pause = include_str!("workstation/pause.sh");
     for (hypervisor, uri) in [
         ("driver: auto", PRIVATE),
