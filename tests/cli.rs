@@ -353,7 +353,7 @@ fn a_directory_without_a_run_is_not_judged() {
 
 /// A run that does nothing would pass.
 #[test]
-fn case_times_of_no_run_is_no_order() {
+fn counts_and_durations_of_zero_are_refused() {
     let scratch = scratch();
     for nothing in [
         &["verify", "--times", "0"][..],
@@ -374,7 +374,7 @@ fn case_times_of_no_run_is_no_order() {
 
 /// A hold that overflows the clock must be refused before the fault is injected.
 #[test]
-fn case_times_of_what_cannot_be_is_no_order() {
+fn impossible_holds_and_series_are_refused() {
     let scratch = scratch();
     let longest = i64::MAX.to_string();
     for (wrong, named) in [

@@ -136,13 +136,13 @@ fn a_backup_opens() {
 }
 
 #[test]
-fn case_uppercase_backup() {
+fn a_backup_with_an_uppercase_host_name_opens() {
     let opened = backup("lab/backup-uppercase.tar.gz", &plan("lab/cluster.yaml"));
     assert_eq!(opened.unwrap().about.node.as_str(), "m1");
 }
 
 #[test]
-fn case_backup_version() {
+fn a_backup_has_its_clusters_version_not_kubeadms() {
     let name = "adopted/backup-newer-kubeadm.tar.gz";
     let mut plan = plan("adopted/cluster.yaml");
     assert_eq!(backup(name, &plan).unwrap().about.kubernetes, "v1.37.2");

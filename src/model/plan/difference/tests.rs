@@ -26,7 +26,7 @@ fn changes(change: impl FnOnce(&mut ClusterSpec)) -> Vec<(String, Reach)> {
 
 /// Differences use the file's keys and units, never bytes or type names.
 #[test]
-fn case_words_of_a_difference_are_those_of_the_file() {
+fn differences_use_the_words_of_the_file() {
     type Edit = fn(&mut ClusterSpec);
     let table: [(Edit, &str, Reach); 15] = [
         (
