@@ -20,7 +20,7 @@ use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Reques
 use tokio::sync::Mutex;
 
 use crate::actions::in_place::{cluster_images, merge, static_pods};
-use crate::actions::{images, restart};
+use crate::actions::{images, kubeadm, restart};
 use crate::lookup::{connect_api, node_file};
 use crate::observe::state::Etcd;
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
@@ -138,6 +138,10 @@ async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<()
     let (Some(image), Some(target)) = (upgraded, target) else {
         return Ok(());
     };
+    // A patch that an earlier run has not confirmed is about to be undone. A peer that is off shows as silent below.
+    for peer in site.plan.etcd_nodes().filter(|it| it.name != *node) {
+        let _ = kubeadm::wait(site, &peer.name).await;
+    }
     let etcd = observe_etcd(site, &[]).await;
     let mut peers = releases(&etcd);
     peers.retain(|(name, _)| name != node);
@@ -359,7 +363,8 @@ async fn patch_member(
              `regent logs {name}`, then run the command again"
         ))
     })?;
-    restart::clear_staging(site, node).await?;
+    // Leftovers are harmless, and the next change removes them.
+    let _ = restart::clear_staging(site, node).await;
     caught_up(&client, node, &before).await?;
     if node.role == NodeRole::ControlPlane {
         rotate::await_api_server(site, node, 0.0).await?;

@@ -15,7 +15,7 @@ use regent_model::wait::Late;
 
 use crate::ReconcileError;
 use crate::actions::{kubeadm, load_balancer, shell};
-use crate::lookup::{run_script, session};
+use crate::lookup::{kept, run_script, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 
 pub(crate) const ETCD: &str = "etcd";
@@ -111,11 +111,22 @@ pub(super) async fn with_staged_files(
         &stopped,
         &script_file!("../scripts/apply-settings.sh").with(arguments),
     );
-    let unit = pin!(kubeadm::outlive(site, name, "apply settings", &script));
+    let unit = pin!(kubeadm::outlive(
+        site,
+        name,
+        "the restart with new files",
+        &script
+    ));
     let (result, unit) = match select(pin!(comes_up), unit).await {
         Either::Left(waited) => waited,
-        // The script ends first only by an error, after it has put the old files back.
-        Either::Right((ended, _)) => return ended.map(Ok),
+        // The script ends first only after it has put the old files back.
+        Either::Right((ended, _)) => {
+            ended?;
+            return Err(kept(
+                name,
+                "an earlier run's change was still being undone; run the command again",
+            ));
+        }
     };
     let word = match result {
         Ok(()) => "confirmed",

@@ -145,6 +145,12 @@ fn an_external_etcd_is_patched_before_a_node_is_recreated() {
         run(&bench, nodes, DEPLOYED);
         assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Unchanged);
         assert_runs(&bench, &nodes, DEPLOYED);
+        // An earlier run's patch of e2 is still being undone.
+        bench.write("e2", "run/units/regent-kubeadm", "until it is waited for");
+        regent_testing::write_file(
+            bench.disk("e2").join("var/lib/regent/settings/rejected"),
+            "",
+        );
         bench.replace("e1").await.unwrap();
         assert_runs(&bench, &nodes[1..], PATCHED);
 
