@@ -3,8 +3,8 @@
 mod flags;
 
 use std::collections::BTreeSet;
-use std::fmt;
 
+use derive_more::Display;
 use regent_clients::kubernetes::is_loopback;
 use regent_model::config::{EndpointName, KubernetesVersion};
 use regent_model::event::abridged;
@@ -19,23 +19,35 @@ use super::members::Member;
 use super::{Cluster, static_pods};
 
 /// Something that regent does to a cluster. Backups, `status`, `doctor` and `probe` are never ruled out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[serde(rename_all = "camelCase")]
 #[doc(hidden)]
 pub enum Operation {
+    #[display("add workers")]
     JoinWorker,
+    #[display("add control-plane nodes")]
     JoinControlPlane,
+    #[display("remove workers")]
     RemoveWorker,
+    #[display("remove control-plane nodes")]
     RemoveControlPlane,
+    #[display("move the endpoint")]
     MoveEndpoint,
+    #[display("upgrade Kubernetes")]
     Upgrade,
     /// Changing flags, patches, certificate names or encryption.
+    #[display("change kubeadm's settings")]
     Reconfigure,
+    #[display("renew certificates")]
     Renew,
     /// Recreating kubeadm's files, starting kubelet, or removing an etcd member.
+    #[display("repair nodes")]
     Repair,
+    #[display("rotate keys")]
     Rotate,
+    #[display("restore etcd")]
     Restore,
+    #[display("run `regent verify`")]
     Verify,
 }
 
@@ -55,25 +67,6 @@ const CHANGES: [Operation; 11] = [
 ];
 
 const JOINS: [Operation; 2] = [JoinWorker, JoinControlPlane];
-
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            JoinWorker => "add workers",
-            JoinControlPlane => "add control-plane nodes",
-            RemoveWorker => "remove workers",
-            RemoveControlPlane => "remove control-plane nodes",
-            MoveEndpoint => "move the endpoint",
-            Upgrade => "upgrade Kubernetes",
-            Reconfigure => "change kubeadm's settings",
-            Renew => "renew certificates",
-            Repair => "repair nodes",
-            Rotate => "rotate keys",
-            Restore => "restore etcd",
-            Verify => "run `regent verify`",
-        })
-    }
-}
 
 /// A property of a cluster that rules out some operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,6 @@
 //! any server become patches, so that new nodes and twins get them too.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde_json::{Value, json};
 
@@ -100,15 +99,20 @@ impl Patched {
 }
 
 /// One setting in which a pod differs from kubeadm's default.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 enum Setting<'a> {
     /// `limits` or `requests`, the resource, and the amount.
+    #[display("{_1} of its {_0}")]
     Resource(&'a str, &'a str, &'a Value),
     /// The probe, one of [`TIMERS`], and its value.
+    #[display("{_1} of its {_0}")]
     Timer(&'a str, &'a str, u64),
     /// An item of `env`, by its name.
+    #[display("the variable {_0}")]
     Variable(&'a str, &'a Value),
+    #[display("the volume {_0}")]
     Volume(&'a str),
+    #[display("the container {_0}")]
     Container(&'a str),
 }
 
@@ -186,18 +190,6 @@ impl Setting<'_> {
                 container["env"] = all.cloned().collect();
             }
             Self::Volume(_) | Self::Container(_) => {}
-        }
-    }
-}
-
-impl fmt::Display for Setting<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Resource(kind, resource, _) => write!(f, "{resource} of its {kind}"),
-            Self::Timer(probe, timer, _) => write!(f, "{timer} of its {probe}"),
-            Self::Variable(name, _) => write!(f, "the variable {name}"),
-            Self::Volume(name) => write!(f, "the volume {name}"),
-            Self::Container(name) => write!(f, "the container {name}"),
         }
     }
 }

@@ -92,7 +92,8 @@ const QUEUE: usize = 1024;
 const SYSTEM: &str = "kube-system";
 
 /// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Kubernetes(…)")]
 pub struct Kubernetes(kube::Client);
 
 impl Kubernetes {
@@ -304,12 +305,6 @@ impl Kubernetes {
     /// Whether the API server that answers says it is ready (`/readyz`).
     pub async fn ready(&self) -> bool {
         self.text("/readyz").await.is_ok_and(|text| text == "ok")
-    }
-}
-
-impl std::fmt::Debug for Kubernetes {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Kubernetes(…)")
     }
 }
 

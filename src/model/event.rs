@@ -162,7 +162,8 @@ pub fn by_cause(messages: impl IntoIterator<Item = String>) -> Vec<String> {
 }
 
 /// A sink for events. It is cheap to clone, and callable from any thread.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Events")]
 pub struct Events(Arc<dyn Fn(Event) + Send + Sync>);
 
 impl Events {
@@ -189,12 +190,6 @@ impl Events {
     /// Emits a [`Event::Warning`].
     pub fn warn(&self, text: impl Into<String>) {
         self.emit(Event::Warning { text: text.into() });
-    }
-}
-
-impl std::fmt::Debug for Events {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Events")
     }
 }
 

@@ -3,8 +3,6 @@
 
 pub mod uses;
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::sha256::{Sha256, from_hex, hex};
@@ -202,8 +200,11 @@ name_type!(
 
 /// A lab's ID: 128 random bits in hexadecimal, which distinguish it even from a later lab of the same name. Domains and
 /// networks carry it in their metadata.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
+#[debug("LabId({_0})")]
 pub struct LabId(String);
 
 impl LabId {
@@ -242,12 +243,6 @@ impl TryFrom<String> for LabId {
 }
 
 as_text!(LabId);
-
-impl fmt::Debug for LabId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "LabId({})", self.0)
-    }
-}
 
 impl NodeName {
     /// Returns the name under which a kubelet registers a server with this host name.

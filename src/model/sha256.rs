@@ -1,15 +1,29 @@
 //! SHA-256 digests of values and streams, and hexadecimal encoding.
 
-use std::fmt;
 use std::io;
 use std::str::FromStr;
 
+use derive_more::Display;
 use ring::digest::{self, Context, Digest, SHA256};
 use serde::{Deserialize, Serialize};
 
 /// A SHA-256 digest; displays, parses and serialises as 64 lower-case hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
+    derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("{}", hex(_0))]
+#[debug("Sha256({self})")]
 pub struct Sha256([u8; 32]);
 
 /// The error for an invalid SHA-256 digest.
@@ -59,18 +73,6 @@ fn value(digest: &Digest) -> Sha256 {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(digest.as_ref());
     Sha256(bytes)
-}
-
-impl fmt::Display for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
-    }
-}
-
-impl fmt::Debug for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sha256({self})")
-    }
 }
 
 impl FromStr for Sha256 {

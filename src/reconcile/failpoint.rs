@@ -32,10 +32,13 @@ static CONFIGURED: LazyLock<Option<Failpoints>> =
     LazyLock::new(|| Failpoints::parse(&std::env::var(VARIABLE).ok()?));
 
 /// A moment relative to an action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub(super) enum Moment {
+    #[display("before")]
     Before,
+    #[display("during:{}", _0.as_millis())]
     During(Duration),
+    #[display("after")]
     After,
 }
 
@@ -54,16 +57,6 @@ enum Failpoints {
     },
     /// Nowhere. The points are added to this file.
     List(Utf8PathBuf),
-}
-
-impl fmt::Display for Moment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Before => f.write_str("before"),
-            Self::During(after) => write!(f, "during:{}", after.as_millis()),
-            Self::After => f.write_str("after"),
-        }
-    }
 }
 
 impl Failpoints {

@@ -3,9 +3,9 @@
 mod clients;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
+use derive_more::Display;
 use jiff::Timestamp;
 use regent_load::Load;
 use regent_model::name::NodeName;
@@ -29,8 +29,11 @@ pub(super) fn every(load: Load) -> Duration {
 }
 
 /// A service that pods depend on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(rename_all = "kebab-case")]
+#[display("{}", self.title())]
 pub enum Dependency {
     /// The cluster's DNS: a lookup of a Service's name over UDP, without retries.
     ClusterDns,
@@ -60,12 +63,6 @@ impl Dependency {
             Self::KubernetesService => "kubernetes Service",
             Self::PodService => "pod to Service",
         }
-    }
-}
-
-impl fmt::Display for Dependency {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.title())
     }
 }
 

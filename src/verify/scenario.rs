@@ -1,6 +1,5 @@
 //! A scenario: the fault or command of a run, its target, and its timing.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -224,28 +223,38 @@ impl Fault {
 
 /// The nodes that a fault is injected into. A role is written in kebab case, such as `etcd-leader`, and is resolved just
 /// before the fault.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum Target {
     /// The node of the etcd leader.
+    #[display("etcd-leader")]
     EtcdLeader,
     /// The first node with an etcd member that is not the leader.
+    #[display("etcd-follower")]
     EtcdFollower,
     /// Enough etcd members at once to lose quorum, including the leader.
+    #[display("etcd-quorum")]
     EtcdQuorum,
     /// All control-plane nodes at once.
+    #[display("control-plane")]
     ControlPlane,
     /// All nodes of a lab at once, as if their host failed.
+    #[display("host")]
     Host,
     /// The control-plane node whose controller manager holds the lease.
+    #[display("controller-manager-leader")]
     ControllerManagerLeader,
     /// The control-plane node with the most open connections from the load balancer.
+    #[display("busiest-api-server")]
     BusiestApiServer,
     /// The worker that runs the most of the test's pods. The first wins a tie.
+    #[display("any-worker")]
     AnyWorker,
     /// The load balancer that holds the control plane endpoint's address.
+    #[display("virtual-ip-holder")]
     VirtualIpHolder,
     /// The first load balancer that does not hold it.
+    #[display("virtual-ip-standby")]
     VirtualIpStandby,
     /// The node of this name.
     Node(NodeName),
@@ -267,25 +276,6 @@ impl Target {
             | Self::VirtualIpStandby => true,
             Self::AnyWorker | Self::Host | Self::Node(_) | Self::NodeOf(_) => false,
         }
-    }
-}
-
-impl fmt::Display for Target {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::EtcdLeader => "etcd-leader",
-            Self::EtcdFollower => "etcd-follower",
-            Self::EtcdQuorum => "etcd-quorum",
-            Self::ControlPlane => "control-plane",
-            Self::Host => "host",
-            Self::ControllerManagerLeader => "controller-manager-leader",
-            Self::BusiestApiServer => "busiest-api-server",
-            Self::AnyWorker => "any-worker",
-            Self::VirtualIpHolder => "virtual-ip-holder",
-            Self::VirtualIpStandby => "virtual-ip-standby",
-            Self::Node(name) => name.as_str(),
-            Self::NodeOf(object) => return write!(f, "{object}"),
-        })
     }
 }
 

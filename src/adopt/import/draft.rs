@@ -1,7 +1,5 @@
 //! A `cluster.yaml` in the making. It accepts only settings that keep it valid, and lists the others.
 
-use std::fmt;
-
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::{self, FailureShare, KubernetesVersion, Machine, Severity, yaml};
 use serde::Serialize;
@@ -26,18 +24,13 @@ const ORDER: [&str; 9] = [
 ];
 
 /// A setting that was not carried over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("{setting}: {reason}")]
 pub struct Omission {
     /// Where the input has it.
     pub(crate) setting: String,
     /// The reason, and what to do instead.
     pub(crate) reason: String,
-}
-
-impl fmt::Display for Omission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.setting, self.reason)
-    }
 }
 
 /// A valid `cluster.yaml`, and what it lacks of its inputs.

@@ -1,6 +1,5 @@
 //! The display thread. Code that emits an event never waits for the terminal or the disk.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
@@ -63,17 +62,13 @@ pub(super) enum Message {
 }
 
 /// A handle to the display thread, which runs until the process exits.
+#[derive(derive_more::Debug)]
+#[debug("Show")]
 pub struct Show {
     messages: Sender<Message>,
     begin: Instant,
     /// The flags to add to suggested commands, with a leading space.
     flags: String,
-}
-
-impl fmt::Debug for Show {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Show")
-    }
 }
 
 impl Show {

@@ -37,7 +37,8 @@ const KEEPALIVES: u32 = 3;
 
 /// The client's TLS identity, in PEM: the CA, a certificate and its key. Every control-plane node has its API server's,
 /// for stacked and external etcd alike.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Identity(…)")]
 pub struct Identity {
     /// etcd's certificate authority.
     pub authority: Vec<u8>,
@@ -50,12 +51,6 @@ pub struct Identity {
 impl Identity {
     /// The default paths of the CA, certificate and key on control-plane and external etcd nodes.
     pub const FILES: [&str; 3] = regent_model::config::layout::ETCD_CLIENT_FILES;
-}
-
-impl std::fmt::Debug for Identity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Identity(…)")
-    }
 }
 
 /// Why a request to a member failed.
@@ -106,17 +101,12 @@ type Result<T> = std::result::Result<T, EtcdError>;
 type Kept = BTreeMap<SocketAddr, Connection>;
 
 /// A client of the members of one cluster. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("etcd::Client")]
 pub struct Client {
     tls: Arc<ClientConfig>,
     timeout: Duration,
     kept: Option<Arc<Mutex<Kept>>>,
-}
-
-impl std::fmt::Debug for Client {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("etcd::Client")
-    }
 }
 
 impl Client {

@@ -15,7 +15,7 @@ const MAX_MESSAGE: usize = 2000;
 
 /// Why a request to the API failed, or could not be sent.
 // thiserror would return `Request::source` as the cause, and kube displays that with a `Debug` dump.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 #[non_exhaustive]
 pub enum KubernetesError {
     /// The kubeconfig cannot be used.
@@ -37,6 +37,7 @@ pub enum KubernetesError {
         source: std::io::Error,
     },
     /// The kubeconfig gives no usable TLS endpoint.
+    #[from]
     Endpoint(EndpointError),
     /// A request failed.
     Request {
@@ -109,12 +110,6 @@ impl Error for KubernetesError {
             },
             Self::Token | Self::Proxy(_) | Self::Expired { .. } => None,
         }
-    }
-}
-
-impl From<EndpointError> for KubernetesError {
-    fn from(error: EndpointError) -> Self {
-        Self::Endpoint(error)
     }
 }
 

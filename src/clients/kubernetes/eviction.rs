@@ -1,7 +1,6 @@
 //! Cordons and drains Nodes. Evictions respect PodDisruptionBudgets.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -51,7 +50,8 @@ impl Leaving {
 }
 
 /// A pod on a node that is to be drained.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{namespace}/{name}")]
 pub struct HostedPod {
     /// Its namespace.
     pub namespace: String,
@@ -63,12 +63,6 @@ pub struct HostedPod {
     pub fate: Fate,
     /// How long it may take to terminate.
     pub grace_period: Duration,
-}
-
-impl fmt::Display for HostedPod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
 }
 
 /// The effect of evicting a pod.

@@ -1,7 +1,6 @@
 //! Finds workloads that name one node as their API server, as Cilium's `k8sServiceHost` does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -18,7 +17,8 @@ const PORT: &str = "KUBERNETES_SERVICE_PORT";
 type Maps = BTreeMap<(String, String), BTreeMap<String, String>>;
 
 /// A DaemonSet or Deployment whose pods use only one node's API server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{kind} {namespace}/{name}")]
 pub struct PinnedClient {
     kind: &'static str,
     namespace: String,
@@ -37,12 +37,6 @@ pub struct PinnedClient {
 struct Key {
     map: String,
     key: String,
-}
-
-impl fmt::Display for PinnedClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}/{}", self.kind, self.namespace, self.name)
-    }
 }
 
 impl PinnedClient {

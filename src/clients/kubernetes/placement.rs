@@ -1,7 +1,5 @@
 //! Where pods run, and who holds a Lease.
 
-use std::fmt;
-
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
@@ -23,20 +21,15 @@ pub enum PodQuery<'a> {
 }
 
 /// A pod and its node. It displays as `namespace/name`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 #[doc(hidden)]
+#[display("{namespace}/{name}")]
 pub struct PlacedPod {
     pub namespace: String,
     pub name: String,
     /// None if the pod is pending, has finished or is terminating.
     pub running_on: Option<String>,
     pub ready: bool,
-}
-
-impl fmt::Display for PlacedPod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
 }
 
 /// The holder of a Lease.

@@ -1,14 +1,14 @@
 //! Finds the clients of APIs that a later Kubernetes version removes.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde::Deserialize;
 
 use super::{Kubernetes, KubernetesError, failed, http_get};
 
 /// A deprecated API that a client has requested.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{resource} of {group}/{version}")]
 pub struct RemovedApi {
     /// Its group, such as `networking.k8s.io`; empty for the core group.
     pub group: String,
@@ -18,12 +18,6 @@ pub struct RemovedApi {
     pub resource: String,
     /// The first minor version of Kubernetes 1 that does not serve it.
     pub removed: u16,
-}
-
-impl fmt::Display for RemovedApi {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}/{}", self.resource, self.group, self.version)
-    }
 }
 
 /// An API server's gauge of the deprecated APIs that it was asked for since it started: one line each

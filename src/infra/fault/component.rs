@@ -1,12 +1,12 @@
 //! The Kubernetes components that a fault can target.
 
-use std::fmt;
 use std::str::FromStr;
 
 use regent_model::plan::{NodePlan, NodeRole};
 
 /// A Kubernetes component of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum Component {
     /// The API server.
     ApiServer,
@@ -58,12 +58,6 @@ impl Component {
     /// Whether the component is a systemd service. The others are static pods.
     pub fn is_service(self) -> bool {
         !matches!(self, Self::ApiServer | Self::Etcd)
-    }
-}
-
-impl fmt::Display for Component {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -19,7 +19,8 @@ const FORMAT: Format = Format {
 };
 
 /// The lab's secrets. `Debug` shows nothing of them.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Secrets(…)")]
 pub struct Secrets {
     /// regent's own key, authorised for root on every node.
     pub client: KeyPair,
@@ -60,12 +61,6 @@ impl Secrets {
     /// Reads the lab's secrets, if there are any.
     pub(super) fn load(paths: &LabPaths) -> Result<Option<Self>, LabError> {
         Ok(file::read_versioned(&paths.secrets(), &FORMAT)?)
-    }
-}
-
-impl std::fmt::Debug for Secrets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secrets(…)")
     }
 }
 

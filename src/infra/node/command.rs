@@ -47,7 +47,10 @@ pub struct Output {
 }
 
 /// A command being prepared; finish with [`Command::run`] (status must be 0) or [`Command::output`].
+#[derive(derive_more::Debug)]
 #[must_use = "a command runs only when `run` or `output` is awaited"]
+// Not the standard input: it may hold secrets.
+#[debug("Command({title} on {node:?})")]
 pub struct Command {
     node: Node,
     /// The title in errors: the first line, shortened.
@@ -66,13 +69,6 @@ enum Input {
     Bytes(Vec<u8>),
     /// Streamed, so it may be of any size.
     File(tokio::fs::File),
-}
-
-impl std::fmt::Debug for Command {
-    // Not the standard input: it may hold secrets.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Command({} on {:?})", self.title, self.node)
-    }
 }
 
 impl Command {

@@ -99,35 +99,26 @@ pub struct CommandError {
 }
 
 /// How a command failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum CommandFailure {
     /// It exited with a status other than 0.
+    #[display("exited with status {_0}")]
     Status(u32),
     /// It was killed by a signal, named without `SIG`.
+    #[display("was killed by SIG{_0}")]
     Signal(String),
     /// It missed its deadline.
+    #[display("timed out after {_0:?}")]
     Deadline(Duration),
     /// It was stopped after printing more than this many bytes.
+    #[display("printed more than {} MiB", _0 >> 20)]
     TooMuch(usize),
     /// The connection was lost first, so the outcome is unknown.
+    #[display("was interrupted: the SSH connection was lost")]
     LinkLost,
     /// The node's SSH server refused to start it, or root's login shell exited first.
+    #[display("was not started by the SSH server or by root's login shell")]
     NotStarted,
-}
-
-impl fmt::Display for CommandFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Status(status) => write!(f, "exited with status {status}"),
-            Self::Signal(name) => write!(f, "was killed by SIG{name}"),
-            Self::Deadline(limit) => write!(f, "timed out after {limit:?}"),
-            Self::TooMuch(most) => write!(f, "printed more than {} MiB", most >> 20),
-            Self::LinkLost => f.write_str("was interrupted: the SSH connection was lost"),
-            Self::NotStarted => {
-                f.write_str("was not started by the SSH server or by root's login shell")
-            }
-        }
-    }
 }
 
 impl fmt::Display for CommandError {

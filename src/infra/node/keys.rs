@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::NodeError;
 
 /// An Ed25519 key pair. `Debug` shows only the public half.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("KeyPair({public})")]
 pub struct KeyPair {
     /// `-----BEGIN OPENSSH PRIVATE KEY-----…`
     pub private: String,
@@ -50,11 +51,5 @@ impl KeyPair {
             what: self.public.clone(),
             source,
         }
-    }
-}
-
-impl std::fmt::Debug for KeyPair {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "KeyPair({})", self.public)
     }
 }

@@ -39,24 +39,13 @@ const CIPHERS: &[cipher::Name] = &[
 pub(super) type Link = Handle<Pinned>;
 
 /// Why a connection failed.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(super) enum LinkError {
+    #[from(russh::Error, std::io::Error)]
     Ssh(russh::Error),
     HostKey(String),
     Refused,
     Deadline(Duration),
-}
-
-impl From<russh::Error> for LinkError {
-    fn from(error: russh::Error) -> Self {
-        Self::Ssh(error)
-    }
-}
-
-impl From<std::io::Error> for LinkError {
-    fn from(error: std::io::Error) -> Self {
-        Self::Ssh(error.into())
-    }
 }
 
 /// Accepts one host key and no other.

@@ -9,7 +9,9 @@ use super::command::quote;
 use super::{Command, Node, NodeError};
 
 /// A file to put on a node. Owner and group root.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Not the content: it may be a secret.
+#[debug("NodeFile({path}, {mode:o}, {} bytes)", content.len())]
 pub struct NodeFile {
     /// The absolute path. Missing directories are created.
     pub path: Utf8PathBuf,
@@ -17,18 +19,6 @@ pub struct NodeFile {
     pub mode: u32,
     /// Content.
     pub content: Vec<u8>,
-}
-
-impl std::fmt::Debug for NodeFile {
-    // Not the content: it may be a secret.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            path,
-            mode,
-            content,
-        } = self;
-        write!(f, "NodeFile({path}, {mode:o}, {} bytes)", content.len())
-    }
 }
 
 /// Receives, verifies and installs the files.

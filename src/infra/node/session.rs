@@ -31,7 +31,8 @@ const OPEN: Duration = Duration::from_secs(5);
 const CHANNELS: usize = 8;
 
 /// A node that answers on SSH. Cheap to clone; clones share the connection.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Node({} at {})", _0.name, _0.address)]
 pub struct Node(Arc<Shared>, Arc<Layout>);
 
 struct Shared {
@@ -270,11 +271,5 @@ impl Node {
             },
             LinkError::Refused => NodeError::Refused { node, address },
         }
-    }
-}
-
-impl std::fmt::Debug for Node {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Node({} at {})", self.0.name, self.0.address)
     }
 }

@@ -170,28 +170,21 @@ impl Boot {
 }
 
 /// A domain's state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
 #[serde(rename_all = "camelCase")]
 pub enum DomainState {
     /// No such domain.
+    #[display("undefined")]
     Undefined,
     /// Defined, not running.
+    #[display("off")]
     Off,
     /// Running.
+    #[display("running")]
     Running,
     /// Running, suspended.
+    #[display("paused")]
     Paused,
-}
-
-impl fmt::Display for DomainState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Undefined => "undefined",
-            Self::Off => "off",
-            Self::Running => "running",
-            Self::Paused => "paused",
-        })
-    }
 }
 
 impl DomainState {

@@ -1,6 +1,5 @@
 //! The `addons` section of `cluster.yaml`.
 
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
@@ -39,7 +38,8 @@ impl AddonsSpec {
 }
 
 /// Consecutive IPv4 addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("{first}-{last}")]
 pub struct AddressRange {
     /// The first address.
     pub first: Ipv4Addr,
@@ -64,12 +64,6 @@ impl AddressRange {
 
     fn overlaps(&self, other: &Self) -> bool {
         self.first <= other.last && other.first <= self.last
-    }
-}
-
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.first, self.last)
     }
 }
 

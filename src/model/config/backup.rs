@@ -12,14 +12,8 @@ use super::quantity::{SECOND, duration_pattern, nanoseconds};
 use super::rule::{Rule, Spelling, is_plain_directory, normalized, serde_as_text};
 
 /// The age public key (X25519) that backups are encrypted to.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub struct Recipient(String);
-
-impl fmt::Display for Recipient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl FromStr for Recipient {
     type Err = ValueError;

@@ -1,6 +1,5 @@
 //! The `budgets` section: limits on what `regent verify` measures.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
@@ -146,7 +145,8 @@ impl Budgets {
 }
 
 /// The share of requests that may fail, in percent. The default is that of DNS lookups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("{_0}%")]
 pub struct FailureShare(u8);
 
 impl FailureShare {
@@ -176,12 +176,6 @@ impl FailureShare {
 impl Default for FailureShare {
     fn default() -> Self {
         Self(10)
-    }
-}
-
-impl fmt::Display for FailureShare {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}%", self.0)
     }
 }
 

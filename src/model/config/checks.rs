@@ -7,7 +7,6 @@ mod tests;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -104,24 +103,16 @@ pub(super) static CHECK: Key = Key::of::<CheckSpec>();
 pub(super) static LEDGER: Key = Key::of::<LedgerSpec>();
 
 /// Where a check's connections start.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum CheckOrigin {
     /// Any node that runs pods, except those that the fault hits.
+    #[display("node")]
     Node,
     /// The machine that runs regent.
+    #[display("host")]
     Host,
     /// This node.
     Named(NodeName),
-}
-
-impl fmt::Display for CheckOrigin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Node => "node",
-            Self::Host => "host",
-            Self::Named(name) => name.as_str(),
-        })
-    }
 }
 
 impl FromStr for CheckOrigin {

@@ -140,7 +140,8 @@ impl fmt::Display for Diagnostic {
 }
 
 /// All diagnostics of one file, in file order. Displays with snippets and hints, without colour.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.render(false))]
 pub struct Diagnostics {
     file: String,
     text: String,
@@ -276,12 +277,6 @@ impl<'d> IntoIterator for &'d Diagnostics {
     type IntoIter = std::slice::Iter<'d, Diagnostic>;
     fn into_iter(self) -> Self::IntoIter {
         self.iter()
-    }
-}
-
-impl fmt::Display for Diagnostics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.render(false))
     }
 }
 

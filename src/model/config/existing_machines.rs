@@ -3,7 +3,6 @@
 mod machine;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::str::FromStr;
@@ -22,18 +21,13 @@ pub(super) use machine::{MACHINE, adopted, machines};
 pub use machine::{MachineAddress, MachineSpec};
 
 /// The name of the control plane endpoint: `HOST[:PORT]`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{host}:{port}")]
 pub struct EndpointName {
     /// The host name or address, as it appears in certificates.
     pub host: String,
     /// The load balancer's port.
     pub port: u16,
-}
-
-impl fmt::Display for EndpointName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
-    }
 }
 
 impl FromStr for EndpointName {

@@ -1,6 +1,5 @@
 //! The values of `etcd.external`, and the rules between them.
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::str::FromStr;
 
@@ -14,14 +13,9 @@ use super::rule::{Rule, Spelling, serde_as_text};
 use super::{ClusterSpec, Endpoint};
 
 /// The client URL of a member of an existing etcd: `https://ADDRESS:PORT`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("https://{_0}")]
 pub struct EtcdEndpoint(pub SocketAddrV4);
-
-impl fmt::Display for EtcdEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "https://{}", self.0)
-    }
-}
 
 impl FromStr for EtcdEndpoint {
     type Err = ValueError;

@@ -139,7 +139,8 @@ impl fmt::Display for RegistryMirror {
 serde_as_text!(RegistryMirror, "a registry mirror");
 
 /// A repository that serves as a binary cache: `HOST[:PORT]/REPOSITORY`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{host}/{repository}")]
 pub struct BinaryCache {
     /// `HOST[:PORT]`.
     pub host: String,
@@ -164,12 +165,6 @@ impl FromStr for BinaryCache {
         check_repository(repository)?;
         let repository = repository.to_owned();
         Ok(Self { host, repository })
-    }
-}
-
-impl fmt::Display for BinaryCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.host, self.repository)
     }
 }
 

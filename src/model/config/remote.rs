@@ -1,6 +1,5 @@
 //! The URI of libvirt on another host. Parsing is strict, because accepted values reach `ssh` unchanged.
 
-use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
@@ -10,7 +9,9 @@ use super::choice::choose;
 use super::diagnostic::ValueError;
 
 /// `qemu+ssh://[USER@]HOST[:PORT]/system[?QUERY]`: the libvirt of another host, reached by SSH.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display, derive_more::Debug)]
+#[display("{text}")]
+#[debug("RemoteUri({text})")]
 pub struct RemoteUri {
     text: String,
     user: Option<String>,
@@ -84,18 +85,6 @@ impl RemoteUri {
     fn get(&self, wanted: Key) -> Option<&str> {
         let found = self.query.iter().find(|(key, _)| *key == wanted);
         found.map(|(_, value)| value.as_str())
-    }
-}
-
-impl fmt::Display for RemoteUri {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.text)
-    }
-}
-
-impl fmt::Debug for RemoteUri {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RemoteUri({})", self.text)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The keys `source` and `downloads`: where Kubernetes' binaries and images come from.
 
-use std::fmt;
 use std::str::FromStr;
 
 use camino::Utf8PathBuf;
@@ -53,7 +52,7 @@ impl SourceSettings {
 }
 
 /// The base URL of a download mirror, without a login or a trailing slash.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub struct DownloadMirror(String);
 
 impl FromStr for DownloadMirror {
@@ -89,12 +88,6 @@ impl FromStr for DownloadMirror {
             true => Ok(Self(url)),
             false => Err(invalid("has an invalid host, port or path")),
         }
-    }
-}
-
-impl fmt::Display for DownloadMirror {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

@@ -67,7 +67,8 @@ impl fmt::Display for Versions {
 }
 
 /// A Kubernetes release: `1.35.4`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{major}.{minor}.{patch}")]
 pub struct KubernetesVersion {
     /// `1`
     pub major: u16,
@@ -80,12 +81,6 @@ pub struct KubernetesVersion {
 impl Default for KubernetesVersion {
     fn default() -> Self {
         Versions::known().default
-    }
-}
-
-impl fmt::Display for KubernetesVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
     }
 }
 

@@ -41,7 +41,8 @@ const EGRESS: &str = "network.egress";
 const MOUNTS: &str = "mounts";
 
 /// One difference between two plans.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{key}: {now} → {wanted}")]
 pub struct Change {
     /// The key path in `cluster.yaml`, or a description if there is no key.
     pub key: String,
@@ -60,12 +61,6 @@ pub enum Reach {
     Up,
     /// The value cannot be changed after the cluster is created.
     Never,
-}
-
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} → {}", self.key, self.now, self.wanted)
-    }
 }
 
 /// Returns the changes from `now` to `wanted`, in the order of the file's keys. Omits changes that follow from others,

@@ -2,7 +2,6 @@
 //! would only show as a timeout elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use regent_infra::node::script_file;
@@ -16,7 +15,8 @@ use crate::ReconcileError;
 use crate::lookup::{session, silent};
 
 /// A TCP connection that the cluster needs between two nodes.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{from} to {to} port {port}")]
 pub struct Link {
     /// The client node.
     pub from: NodeName,
@@ -24,12 +24,6 @@ pub struct Link {
     pub to: NodeName,
     /// The server's TCP port.
     pub port: u16,
-}
-
-impl fmt::Display for Link {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} to {} port {}", self.from, self.to, self.port)
-    }
 }
 
 /// Returns every connection that the cluster needs.

@@ -1,7 +1,6 @@
 //! An in-memory provider for tests. Nodes are only states, and a listener hears when one starts or stops.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -32,6 +31,8 @@ type Listener = Box<dyn Fn(&NodeName, Fate) + Send + Sync>;
 pub(crate) type Boots = Arc<Mutex<BTreeMap<NodeName, Boot>>>;
 
 /// Nodes that can only be created, started, cut and removed.
+#[derive(derive_more::Debug)]
+#[debug("Memory({:?})", nodes.lock().unwrap())]
 pub(crate) struct Memory {
     nodes: Mutex<BTreeMap<NodeName, (DomainState, u64)>>,
     /// The nodes that can never start again.
@@ -84,12 +85,6 @@ impl Memory {
         let change = if runs { "started" } else { "stopped" };
         DomainChange::tell(&self.changes, node, change, state);
         true
-    }
-}
-
-impl fmt::Debug for Memory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Memory({:?})", self.nodes.lock().unwrap())
     }
 }
 

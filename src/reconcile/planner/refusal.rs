@@ -50,38 +50,23 @@ impl fmt::Display for Refusal {
 }
 
 /// Why a node has to be reset before it can join again.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, derive_more::Display)]
 pub(super) enum ResetReason {
+    #[display("kubeadm did not finish on this node, or some of its files are missing")]
     Incomplete,
+    #[display("its kubelet certificate has expired")]
     KubeletCertificateExpired,
+    #[display("it belongs to another cluster")]
     OtherCluster,
+    #[display("it has the keys of another cluster")]
     OtherClustersKeys,
+    #[display("some of the cluster's keys are missing on it")]
     KeysMissing,
+    #[display("it is an etcd member, but /var/lib/etcd has no data")]
     EtcdDataMissing,
     /// etcd lists no voting member of this cluster at the node's address.
+    #[display("it has etcd data, but this cluster's etcd has no member at {}", etcd::peer_url(*_0))]
     NotEtcdMember(Ipv4Addr),
-}
-
-impl fmt::Display for ResetReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Incomplete => {
-                "kubeadm did not finish on this node, or some of its files are missing"
-            }
-            Self::KubeletCertificateExpired => "its kubelet certificate has expired",
-            Self::OtherCluster => "it belongs to another cluster",
-            Self::OtherClustersKeys => "it has the keys of another cluster",
-            Self::KeysMissing => "some of the cluster's keys are missing on it",
-            Self::EtcdDataMissing => "it is an etcd member, but /var/lib/etcd has no data",
-            Self::NotEtcdMember(address) => {
-                let peer = etcd::peer_url(*address);
-                return write!(
-                    f,
-                    "it has etcd data, but this cluster's etcd has no member at {peer}"
-                );
-            }
-        })
-    }
 }
 
 /// How etcd's lack of a quorum shows.

@@ -1,7 +1,7 @@
 //! Logins for download mirrors: from a URL, or from the user's netrc file.
 
 use std::path::PathBuf;
-use std::{env, fmt, fs};
+use std::{env, fs};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use percent_encoding::percent_decode_str;
@@ -9,19 +9,14 @@ use percent_encoding::percent_decode_str;
 use super::DownloadError;
 
 /// `user:password`.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Login(..)")]
 pub(super) struct Login(Vec<u8>);
 
 impl Login {
     /// Returns the value of the `Authorization` header.
     pub(super) fn header(&self) -> String {
         format!("Basic {}", BASE64_STANDARD.encode(&self.0))
-    }
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Login(..)")
     }
 }
 

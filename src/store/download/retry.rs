@@ -95,6 +95,7 @@ impl Retries {
 }
 
 /// The reason why one attempt failed.
+#[derive(derive_more::From)]
 pub(super) enum Failure {
     /// No response arrived.
     NoAnswer(String),
@@ -103,17 +104,6 @@ pub(super) enum Failure {
     /// The body ended early.
     Cut(String),
     /// Another attempt would fail in the same way.
+    #[from(DownloadError, FileError)]
     Final(DownloadError),
-}
-
-impl From<DownloadError> for Failure {
-    fn from(error: DownloadError) -> Self {
-        Self::Final(error)
-    }
-}
-
-impl From<FileError> for Failure {
-    fn from(error: FileError) -> Self {
-        Self::Final(error.into())
-    }
 }

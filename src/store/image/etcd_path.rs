@@ -3,7 +3,6 @@
 //! A rolling upgrade to a minor version needs every member at a minimum patch release of the previous one. kubeadm
 //! ignores this: 1.36 deploys etcd 3.6.8 and 1.37 deploys 3.7.0, whose upgrade guide requires 3.6.11.
 
-use std::fmt;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -18,8 +17,9 @@ use super::upstream::Supplied;
 use crate::Derivation;
 
 /// A release of etcd 3.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[doc(hidden)]
+#[display("3.{minor}.{patch}")]
 pub struct EtcdVersion {
     pub minor: u16,
     pub(crate) patch: u16,
@@ -40,12 +40,6 @@ impl EtcdVersion {
     /// The release that kubeadm deploys, if the Kubernetes version is built in or pinned.
     pub fn of(kubernetes: KubernetesVersion) -> Option<Self> {
         Self::parse(Components::of(kubernetes).ok()?.etcd())
-    }
-}
-
-impl fmt::Display for EtcdVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "3.{}.{}", self.minor, self.patch)
     }
 }
 

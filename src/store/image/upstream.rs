@@ -4,8 +4,6 @@ mod builders;
 mod layout;
 mod release;
 
-use std::fmt;
-
 use camino::{Utf8Path, Utf8PathBuf};
 
 use self::layout::{Asset, Site};
@@ -33,7 +31,8 @@ const REGISTRY_MIRROR: &str = "REGENT_REGISTRY_MIRROR";
 const SIZE_LIMIT: u64 = 1 << 30;
 
 /// The addresses of upstream's servers, or of their mirrors. Creating one sends no request.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Upstream({})", without_login(kubernetes))]
 pub struct Upstream {
     /// The base URLs. One from a variable may contain a login.
     kubernetes: String,
@@ -43,12 +42,6 @@ pub struct Upstream {
     registry_mirror: Option<RegistryMirror>,
     quick: bool,
     events: Events,
-}
-
-impl fmt::Debug for Upstream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Upstream({})", without_login(&self.kubernetes))
-    }
 }
 
 impl Upstream {

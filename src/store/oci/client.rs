@@ -53,29 +53,17 @@ pub(super) struct Repository {
 }
 
 /// The reason why one attempt failed.
+#[derive(derive_more::From)]
 pub(super) enum Failed {
+    #[from]
     Library(LibraryError),
     /// The host does not answer.
     Silent(Duration),
     /// A transfer broke off. `progressed` if it got further than any before it.
-    Broken {
-        reason: String,
-        progressed: bool,
-    },
+    Broken { reason: String, progressed: bool },
     /// Another attempt cannot help.
+    #[from(crate::FileError)]
     Final(OciError),
-}
-
-impl From<LibraryError> for Failed {
-    fn from(error: LibraryError) -> Self {
-        Self::Library(error)
-    }
-}
-
-impl From<crate::FileError> for Failed {
-    fn from(error: crate::FileError) -> Self {
-        Self::Final(error.into())
-    }
 }
 
 impl Client {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use regent_model::config::{check_repository, parse_registry_host};
 use regent_model::sha256::Sha256;
 use serde::{Deserialize, Serialize};
@@ -10,20 +11,17 @@ use serde::{Deserialize, Serialize};
 use super::OciError;
 
 /// A content digest: `sha256:HEX`. Other algorithms are not supported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("sha256:{_0}")]
 pub struct Digest(pub Sha256);
 
 impl Digest {
     /// Returns the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::of(bytes))
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sha256:{}", self.0)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Applies the `registries` key: which hosts are asked for an image, and with which CA and login.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::net::IpAddr;
-use std::{env, fmt};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -97,18 +97,13 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// A login. Its `Debug` form omits the password.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Credentials({username})")]
 pub struct Credentials {
     /// The user name.
     pub username: String,
     /// The password or access token.
     pub password: String,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credentials({})", self.username)
-    }
 }
 
 /// Reads the login that `registries` names for a host.

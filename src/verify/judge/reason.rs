@@ -53,10 +53,11 @@ impl ReasonKind {
 }
 
 /// One reason why a run did not pass.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::Display)]
 pub(crate) enum Reason {
     Violation(Violation),
     /// `partial`: some requests succeeded during the measured time.
+    #[display("{}", over_budget(check, *partial))]
     OverBudget {
         check: BudgetCheck,
         partial: bool,
@@ -64,6 +65,7 @@ pub(crate) enum Reason {
     /// An exceeded budget for the user's workloads, in words.
     WorkloadBudget(String),
     /// `period` names the 30 s in which `share` was measured.
+    #[display("{of}: {:.0} % of the requests from {node} failed or were slow in {period}, the limit is {:.0} %", share * 100.0, limit * 100.0)]
     PodRequestsFailed {
         of: Dependency,
         node: NodeName,
@@ -71,21 +73,29 @@ pub(crate) enum Reason {
         limit: f64,
         period: &'static str,
     },
+    #[display("the cluster did not recover: {_0}")]
     PodsNotRecovered(BadPodRequests),
     /// A health check that failed after the revert.
+    #[display("the cluster did not recover: {_0}")]
     NotRecovered(String),
+    #[display("the cluster's health was not checked after the fault")]
     RecoveryNotChecked,
+    #[display("{node} was not hit but became NotReady (Ready={ready} {at})")]
     BystanderNotReady {
         node: String,
         ready: String,
         at: Offset,
     },
+    #[display("the final quorum read did not complete, so no write is verified")]
     NoFinalRead,
+    #[display("etcd was not read directly at the end, so no write is verified")]
     NoEtcdRead,
+    #[display("the hypervisor withheld {:.0} % of this host's CPU time (steal), which may be why the run did not pass", stolen_share * 100.0)]
     BusyHost {
         stolen_share: f64,
     },
     /// The host was `stalled` for this part `of` the time from the fault on.
+    #[display("this host's CPUs were overloaded for {:.1} of {:.1} s, just when the run missed its budgets", stalled.as_secs_f64(), of.as_secs_f64())]
     StalledHost {
         stalled: Duration,
         of: Duration,
@@ -100,22 +110,24 @@ pub(crate) enum Reason {
 }
 
 /// A broken guarantee about data.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::Display)]
 pub(crate) enum Violation {
     /// Writes or lists, by name, that have the defect which `what` describes.
+    #[display("{what}: {}", count_with_examples(names))]
     Objects {
         what: &'static str,
         names: Vec<String>,
     },
     /// Keys in etcd that contradict the ledger. `member` is `quorum` for the linearizable read.
-    EtcdData {
-        member: String,
-        names: Vec<String>,
-    },
+    #[display("{}: {}", contradicting_keys(member), count_with_examples(names))]
+    EtcdData { member: String, names: Vec<String> },
+    #[display("linearizable reads that missed an acknowledged write: {_0}")]
     StaleReads(u64),
-    WatchExpired {
-        relisted: u64,
-    },
+    #[display(
+        "the watch expired (410 Gone); writes that arrived only through a new list: {relisted}"
+    )]
+    WatchExpired { relisted: u64 },
+    #[display("calls are not linearizable on register {register}: {}", calls.join(", "))]
     NotLinearizable {
         register: String,
         calls: Vec<String>,
@@ -123,7 +135,8 @@ pub(crate) enum Violation {
 }
 
 /// How many requests of one probe pod failed or were slow.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::Display)]
+#[display("{bad} of {all} requests ({of}) from {node} failed or were slow")]
 pub(crate) struct BadPodRequests {
     pub(super) of: Dependency,
     pub(super) node: NodeName,
@@ -156,112 +169,24 @@ impl Reason {
     }
 }
 
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Violation(violation) => violation.fmt(f),
-            Self::OverBudget { check, partial } => {
-                write!(f, "{}: ", check.budget.title())?;
-                match check.measured_ms {
-                    Some(ms) => write!(f, "{:.2} s", ms / 1e3)?,
-                    None => f.write_str(check.budget.endless())?,
-                }
-                if *partial {
-                    f.write_str(" in which more than 1 request in 20 failed or was slow")?;
-                }
-                write!(f, ", the budget is {} s", check.limit_ms as f64 / 1e3)
-            }
-            Self::PodRequestsFailed {
-                of,
-                node,
-                share,
-                limit,
-                period,
-            } => write!(
-                f,
-                "{of}: {:.0} % of the requests from {node} failed or were slow in {period}, the limit is {:.0} %",
-                share * 100.0,
-                limit * 100.0,
-            ),
-            Self::PodsNotRecovered(requests) => {
-                write!(f, "the cluster did not recover: {requests}")
-            }
-            Self::NotRecovered(check) => write!(f, "the cluster did not recover: {check}"),
-            Self::RecoveryNotChecked => {
-                f.write_str("the cluster's health was not checked after the fault")
-            }
-            Self::BystanderNotReady { node, ready, at } => {
-                write!(
-                    f,
-                    "{node} was not hit but became NotReady (Ready={ready} {at})"
-                )
-            }
-            Self::NoFinalRead => {
-                f.write_str("the final quorum read did not complete, so no write is verified")
-            }
-            Self::NoEtcdRead => {
-                f.write_str("etcd was not read directly at the end, so no write is verified")
-            }
-            Self::BusyHost { stolen_share } => write!(
-                f,
-                "the hypervisor withheld {:.0} % of this host's CPU time (steal), which may be why the run did not pass",
-                stolen_share * 100.0,
-            ),
-            Self::StalledHost { stalled, of } => write!(
-                f,
-                "this host's CPUs were overloaded for {:.1} of {:.1} s, just when the run missed its budgets",
-                stalled.as_secs_f64(),
-                of.as_secs_f64(),
-            ),
-            Self::Void(void) => void.fmt(f),
-            Self::Recorded(text)
-            | Self::WorkloadBudget(text)
-            | Self::LostRecords(text)
-            | Self::Check(text) => f.write_str(text),
-        }
+fn over_budget(check: &BudgetCheck, partial: bool) -> String {
+    let mut measured = match check.measured_ms {
+        Some(ms) => format!("{:.2} s", ms / 1e3),
+        None => check.budget.endless().to_owned(),
+    };
+    if partial {
+        measured.push_str(" in which more than 1 request in 20 failed or was slow");
     }
+    let (title, limit) = (check.budget.title(), check.limit_ms as f64 / 1e3);
+    format!("{title}: {measured}, the budget is {limit} s")
 }
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Objects { what, names } => write!(f, "{what}: {}", count_with_examples(names)),
-            Self::EtcdData { member, names } => {
-                match member.as_str() {
-                    "quorum" => f.write_str("keys in etcd that contradict the API's responses")?,
-                    member => write!(
-                        f,
-                        "keys on etcd member {member} that contradict the API's responses or the quorum"
-                    )?,
-                }
-                write!(f, ": {}", count_with_examples(names))
-            }
-            Self::StaleReads(count) => write!(
-                f,
-                "linearizable reads that missed an acknowledged write: {count}"
-            ),
-            Self::WatchExpired { relisted } => write!(
-                f,
-                "the watch expired (410 Gone); writes that arrived only through a new list: {relisted}"
-            ),
-            Self::NotLinearizable { register, calls } => {
-                write!(
-                    f,
-                    "calls are not linearizable on register {register}: {}",
-                    calls.join(", ")
-                )
-            }
-        }
-    }
-}
-
-impl fmt::Display for BadPodRequests {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { of, node, bad, all } = self;
-        write!(
-            f,
-            "{bad} of {all} requests ({of}) from {node} failed or were slow"
-        )
+fn contradicting_keys(member: &str) -> String {
+    match member {
+        "quorum" => "keys in etcd that contradict the API's responses".to_owned(),
+        _ => format!(
+            "keys on etcd member {member} that contradict the API's responses or the quorum"
+        ),
     }
 }
 

@@ -1,7 +1,6 @@
 //! The address that requests go to, and the client's TLS identity.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -15,7 +14,8 @@ use tokio::sync::Mutex;
 use crate::connection::Connection;
 
 /// An address with its TLS client configuration. Cheap to clone. `Debug` shows only the address.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Endpoint({address})")]
 pub struct Endpoint {
     pub(crate) address: SocketAddr,
     /// The name that the server's certificate must be valid for.
@@ -25,12 +25,6 @@ pub struct Endpoint {
     pub(crate) kept: Option<Arc<Mutex<Option<Connection>>>>,
     /// Labels for every object that is written through this endpoint.
     labels: Arc<BTreeMap<String, String>>,
-}
-
-impl fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Endpoint({})", self.address)
-    }
 }
 
 /// Why an endpoint could not be created.

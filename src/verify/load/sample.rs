@@ -1,6 +1,5 @@
 //! Samples: one request of one probe, with its timing and outcome.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -50,22 +49,29 @@ impl Probe {
 }
 
 /// How a sample ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum Outcome {
     /// The expected response arrived. [`Sample::bad`] checks whether it arrived in time.
+    #[display("good")]
     Good,
     /// The TCP connection failed. Nothing was sent.
+    #[display("connect")]
     Connect,
     /// The TLS handshake failed. No request was sent.
+    #[display("tls")]
     Tls,
     /// The connection closed before the response was complete.
+    #[display("closed")]
     Closed,
     /// No response arrived within the client's timeout.
+    #[display("timeout")]
     Timeout,
     /// The response had an unexpected status.
+    #[display("http{_0}")]
     Status(u16),
     /// The response had the expected status but an invalid body.
+    #[display("body")]
     Body,
 }
 
@@ -73,20 +79,6 @@ impl Outcome {
     /// Returns true if the request certainly did not reach the API server.
     pub fn unsent(self) -> bool {
         matches!(self, Self::Connect | Self::Tls)
-    }
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Good => f.write_str("good"),
-            Self::Connect => f.write_str("connect"),
-            Self::Tls => f.write_str("tls"),
-            Self::Closed => f.write_str("closed"),
-            Self::Timeout => f.write_str("timeout"),
-            Self::Status(code) => write!(f, "http{code}"),
-            Self::Body => f.write_str("body"),
-        }
     }
 }
 

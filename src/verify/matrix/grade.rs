@@ -1,9 +1,9 @@
 //! Grades how well a cluster recovered from a fault.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use derive_more::Display;
 use regent_model::config::Limit;
 use serde::{Deserialize, Serialize};
 
@@ -22,18 +22,22 @@ pub(super) fn reaches_revert(to_ms: f64, heal_ms: Option<f64>) -> bool {
 }
 
 /// How well a cluster recovers from a fault. Smaller is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum Grade {
     /// Every budget is met. Written `survives`.
+    #[display("survives")]
     Survives,
     /// The outage lasts at most this long, and ends while the fault is still active. Written as a time, such as `12s`.
     Outage(Limit),
     /// The cluster recovers by itself after the revert. Written `returns`.
+    #[display("returns")]
     Returns,
     /// The cluster does not recover by itself. Written `needs-help`.
+    #[display("needs-help")]
     NeedsHelp,
     /// An acknowledged write is lost, or answers are inconsistent. A matrix cannot expect this.
+    #[display("breaks")]
     Breaks,
 }
 
@@ -131,18 +135,6 @@ impl Grade {
             }
         });
         grades.collect()
-    }
-}
-
-impl fmt::Display for Grade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Survives => f.write_str("survives"),
-            Self::Outage(time) => time.fmt(f),
-            Self::Returns => f.write_str("returns"),
-            Self::NeedsHelp => f.write_str("needs-help"),
-            Self::Breaks => f.write_str("breaks"),
-        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Jump hosts. If the user's `ssh` reaches servers through one, regent's other connections use it too.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddrV4;
@@ -39,6 +38,8 @@ pub(crate) fn jump_host<'a>(
 }
 
 /// A connection to a jump host. It runs no commands, which the host may forbid.
+#[derive(derive_more::Debug)]
+#[debug("JumpHost")]
 pub(crate) struct JumpHost {
     // Fields are dropped in this order.
     relay: Listeners,
@@ -84,12 +85,6 @@ impl JumpHost {
     /// The sockets' directory, which is removed with the connection.
     pub(super) fn directory(&self) -> &Path {
         self.tunnel.sockets.path()
-    }
-}
-
-impl fmt::Debug for JumpHost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JumpHost")
     }
 }
 

@@ -13,7 +13,6 @@ pub(crate) mod test_server;
 mod tunnel;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::fs::File;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::AsRawFd as _;
@@ -101,6 +100,8 @@ impl Route {
 }
 
 /// A connection to a remote libvirt host, as root.
+#[derive(derive_more::Debug)]
+#[debug("RemoteHost({uri})")]
 pub(crate) struct RemoteHost {
     uri: RemoteUri,
     /// Receives the progress of slow operations on the host.
@@ -158,12 +159,6 @@ impl RemoteHost {
     /// Runs a script on the host with `sh`, and returns its output. The script must hold no secret.
     pub(crate) fn run(&self, doing: &'static str, script: &str) -> Result<String, RemoteError> {
         self.tunnel.ssh.run(doing, script)
-    }
-}
-
-impl fmt::Debug for RemoteHost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RemoteHost({})", self.uri)
     }
 }
 

@@ -85,7 +85,9 @@ impl Spelling for HostPort {
 serde_as_text!(HostPort, "a host and a port");
 
 /// An `http` or `https` URL.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display, derive_more::Debug)]
+#[display("{shown}")]
+#[debug("{shown}")]
 pub struct HttpUrl {
     is_https: bool,
     /// The server.
@@ -146,18 +148,6 @@ impl HttpUrl {
             authorization,
             shown: without_credentials(text),
         })
-    }
-}
-
-impl fmt::Display for HttpUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
-    }
-}
-
-impl fmt::Debug for HttpUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
     }
 }
 

@@ -1,7 +1,6 @@
 //! One existing server: its entry in `cluster.yaml`, and its address in a plan.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
@@ -90,7 +89,8 @@ impl FromStr for MachineSpec {
 }
 
 /// A server's cluster address and SSH destination. Displays as the destination. `address` identifies the server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{login}")]
 pub struct MachineAddress {
     /// The address at which the other nodes reach the server.
     pub address: Ipv4Addr,
@@ -131,12 +131,6 @@ impl MachineAddress {
             true => json!(word),
             false => json!(own),
         }
-    }
-}
-
-impl fmt::Display for MachineAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.login.fmt(f)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The API servers' encryption configuration for Secrets (`apiserver.config.k8s.io/v1`).
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 
 use base64::Engine as _;
@@ -20,7 +19,8 @@ const PLAIN: &str = "identity";
 const SECRETS: &str = "secrets";
 
 /// An encryption key, named `key1`, `key2` and so on from oldest to newest. `Debug` hides the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("SecretsKey({name})")]
 pub struct SecretsKey {
     name: String,
     secret: String,
@@ -60,12 +60,6 @@ impl SecretsKey {
     pub fn number(&self) -> u32 {
         let number = self.name.strip_prefix("key");
         number.and_then(|number| number.parse().ok()).unwrap_or(0)
-    }
-}
-
-impl fmt::Debug for SecretsKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SecretsKey({})", self.name)
     }
 }
 
