@@ -2,7 +2,6 @@
 //! connection, so a lost control-plane node fails at most one.
 
 mod error;
-mod pages;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,9 +17,8 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::ApiError;
-pub(crate) use self::pages::{Page, first_page};
 use regent_clients::kubernetes::VERIFICATION;
-use regent_load::{Answer, Endpoint, Object, get, send};
+use regent_load::{Answer, Endpoint, Object, Page, first_page, get, send};
 use regent_model::config::layout::API_PORT;
 use regent_model::node_time;
 use regent_model::wait::Wait;

@@ -15,6 +15,7 @@ use crate::endpoint::Endpoint;
 use crate::history::{Delivery, How, Interruption};
 use crate::kinds::Object;
 use crate::node_time;
+use crate::pages::{Page, first_page};
 use crate::sample::Outcome;
 
 /// The delay between two connection attempts. It equals the default period of the other probes.
@@ -58,14 +59,6 @@ struct Event {
     #[serde(rename = "type")]
     kind: String,
     object: Object,
-}
-
-/// A list, or a page of one.
-#[derive(Default, Deserialize)]
-pub(crate) struct List {
-    pub(crate) metadata: crate::kinds::Metadata,
-    #[serde(default)]
-    pub(crate) items: Vec<Object>,
 }
 
 fn arrived(deliveries: &[Delivery]) -> HashSet<&str> {
@@ -248,17 +241,15 @@ impl Watcher {
     }
 
     /// Lists all objects page by page, as of the first page's revision.
-    async fn list(&self) -> Option<List> {
-        let mut all = List::default();
+    async fn list(&self) -> Option<Page<Vec<Object>>> {
+        let (mut items, mut path) = (Vec::new(), first_page(&self.collection));
         loop {
-            let next = &all.metadata.next;
-            let page = format!("{}?limit=500&continue={next}", self.collection);
-            let answer = node_time::timeout(self.silence, get(&self.endpoint, &page)).await;
-            let page: List = serde_json::from_slice(&answer.ok()?.ok()?.body).ok()?;
-            all.items.extend(page.items);
-            all.metadata = page.metadata;
-            if all.metadata.next.is_empty() {
-                return Some(all);
+            let answer = node_time::timeout(self.silence, get(&self.endpoint, &path)).await;
+            let mut page: Page<Vec<_>> = serde_json::from_slice(&answer.ok()?.ok()?.body).ok()?;
+            items.append(&mut page.items);
+            match page.next(&self.collection) {
+                Some(next) => path = next,
+                None => return Some(Page { items, ..page }),
             }
         }
     }

@@ -12,7 +12,7 @@ use hyper::Response;
 use hyper::body::{Bytes, Incoming};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use regent_clients::kubernetes::server_message;
-use regent_load::{Client, Endpoint};
+use regent_load::{Client, Endpoint, Page, first_page};
 use regent_model::node_time;
 use serde::Deserialize;
 use tokio::task::JoinSet;
@@ -21,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::line::{Kind, Line, State};
 use super::log::Log;
 use super::reduce::Object;
-use crate::api::{Page, first_page};
 use crate::clock::{Clock, Moment};
 
 /// The largest page or event that is read.

@@ -10,8 +10,9 @@ use super::{REGISTERS, Registers, name};
 use crate::clock::Moment;
 use crate::connection::request;
 use crate::history::Stored;
+use crate::kinds::Object;
 use crate::node_time;
-use crate::watcher::List;
+use crate::pages::Page;
 
 /// The page size. Two other objects sort before the registers, so the registers span two pages.
 const PAGE: u32 = 3;
@@ -83,7 +84,8 @@ impl Registers {
             if answer.status.as_u16() != 200 {
                 return None;
             }
-            let List { metadata, items } = serde_json::from_slice(&answer.body).ok()?;
+            let Page::<Vec<Object>> { metadata, items } =
+                serde_json::from_slice(&answer.body).ok()?;
             let revision = *first.get_or_insert(metadata.resource_version.parse().ok()?);
             // Lists are sorted by name.
             let last = items.last();
