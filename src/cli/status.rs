@@ -3,7 +3,6 @@
 use clap::Args;
 use regent_infra::lab::ActiveFault;
 use regent_model::name::NodeName;
-use regent_model::plan::NodeRole;
 use regent_reconcile as reconcile;
 
 use super::context::Context;
@@ -70,7 +69,7 @@ fn table(status: &reconcile::Status) -> String {
                 Some(alias) => format!("{} ({alias})", node.name),
                 None => node.name.to_string(),
             },
-            role(node.role).to_owned(),
+            node.role.title().to_owned(),
             node.address.to_string(),
             node.domain.to_string(),
             yes_no(node.ready),
@@ -152,15 +151,6 @@ fn backup_lines(backups: &reconcile::Backups) -> String {
         ));
     }
     text
-}
-
-fn role(role: NodeRole) -> &'static str {
-    match role {
-        NodeRole::LoadBalancer => "load balancer",
-        NodeRole::Etcd => "etcd",
-        NodeRole::ControlPlane => "control plane",
-        NodeRole::Worker => "worker",
-    }
 }
 
 fn yes_no(fact: Option<bool>) -> String {

@@ -14,7 +14,7 @@ use regent_model::config::{Budgets, Limit};
 pub(crate) use self::support::{
     TempDir, assert_contains, assert_passes, assert_ruling, cell_with, changed, domain, exited,
     fail_requests, judged, matrix_of, node, observed, passes_in_shell, pod_requests, requests,
-    seeded, seen_grade, time_out,
+    seen_grade, time_out,
 };
 use super::budget::limits;
 use super::clock::Moment;

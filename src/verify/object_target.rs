@@ -131,7 +131,6 @@ fn is_object_name(text: &str) -> bool {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::fixture::seeded;
     use crate::{Scenario, Target};
 
     #[test]
@@ -193,7 +192,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded(ProptestConfig::with_cases(2000)))]
+        #![proptest_config(ProptestConfig { cases: 2000, ..regent_testing::seeded(1) })]
 
         #[test]
         fn an_accepted_target_reads_back(rest in "(a|b1|/|=|!|,| in | notin |\\(|\\)|>| |é|\\|){0,7}") {

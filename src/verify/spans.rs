@@ -84,10 +84,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fixture::seeded;
 
     proptest! {
-        #![proptest_config(seeded(ProptestConfig::default()))]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn spans_behave_like_sets_of_moments(

@@ -1,5 +1,5 @@
-//! The address layout of nodes, and well-known ports and paths. Validation checks that the ranges have room, and the
-//! plan assigns the addresses. Each role can grow without moving another.
+//! The address layout of nodes, and well-known ports, paths and names. Validation checks that the ranges have room, and
+//! the plan assigns the addresses. Each role can grow without moving another.
 
 /// The gateway's offset in the node network: the lab's side of the bridge.
 pub const GATEWAY_HOST: u32 = 1;
@@ -27,6 +27,13 @@ pub const FIRST_CONTROL_PLANE_SUBNET: u32 = 0;
 
 /// The first worker's /24 in the pod range, counted from 0.
 pub const FIRST_WORKER_SUBNET: u32 = 16;
+
+/// The programs of the control plane, apart from etcd. Their images and static pods have the same names.
+pub const CONTROL_PLANE_PROGRAMS: [&str; 3] = [
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+];
 
 /// kubeadm's default port of the API servers and of the control plane endpoint.
 pub const API_PORT: u16 = 6443;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::difference::etcd_topology;
-use super::{NodeKind, NodePlan, NodeRole, Plan};
+use super::{NodeKind, NodePlan, Plan};
 use crate::config::{CertificateMode, Connect, Driver, Endpoint, PodNetwork, Source};
 
 /// Formats the plan's settings, its nodes and the expected steps.
@@ -105,12 +105,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         writeln!(text, " {:<17} {:>8} {:>4}", "MAC", "MEMORY", "CPUS")?;
     }
     for node in &plan.nodes {
-        let role = match node.role {
-            NodeRole::LoadBalancer => "load balancer",
-            NodeRole::Etcd => "etcd",
-            NodeRole::ControlPlane => "control plane",
-            NodeRole::Worker => "worker",
-        };
+        let role = node.role.title();
         let pods = node
             .pod_subnet
             .map_or_else(|| "-".to_owned(), |net| net.to_string());

@@ -7,6 +7,7 @@ use regent_clients::kubernetes::{self, Kubernetes};
 use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::site::Site;
 use regent_model::certificate;
+use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::name::NodeName;
 use regent_model::plan::render;
 use regent_model::plan::render::kubeadm::ASIDE;
@@ -196,7 +197,7 @@ async fn run_renewal(
     let afterwards = if restart { "restart" } else { "norestart" };
     let script =
         script_file!("../scripts/renew-and-restart.sh").with([SCRIPT, CONFIG, name, afterwards]);
-    let script = restart::stopping(&restart::CONTROL_PLANE, &script);
+    let script = restart::stopping(&CONTROL_PLANE_PROGRAMS, &script);
     kubeadm::outlive(site, node, "kubeadm certs renew", &script).await
 }
 

@@ -9,6 +9,7 @@ use futures::future::{Either, select};
 use regent_clients::etcd::client_address;
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
+use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::event::chain;
 use regent_model::plan::{NodePlan, NodeRole};
 use regent_model::wait::Late;
@@ -20,8 +21,6 @@ use crate::observe::{ObserveTimeouts, client, observe_etcd};
 
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const API_SERVER: &str = "kube-apiserver";
-pub(super) const CONTROL_PLANE: [&str; 3] =
-    [API_SERVER, "kube-controller-manager", "kube-scheduler"];
 
 /// The directory on a node for everything that a change needs until it has ended.
 pub(super) const STAGING: &str = "/var/lib/regent/settings";
@@ -36,7 +35,7 @@ const MARGIN: Duration = Duration::from_secs(60);
 pub(super) fn components(node: &NodePlan) -> Vec<&'static str> {
     let mut all = Vec::from_iter(node.has_member().then_some(ETCD));
     if node.role == NodeRole::ControlPlane {
-        all.extend(CONTROL_PLANE);
+        all.extend(CONTROL_PLANE_PROGRAMS);
     }
     all
 }

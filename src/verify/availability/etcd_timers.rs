@@ -101,7 +101,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fixture::seeded;
 
     /// A member's metrics. Most of its fsyncs take up to `fsync` seconds.
     fn metrics(fsync: &str) -> String {
@@ -140,7 +139,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded(ProptestConfig::default()))]
+        #![proptest_config(regent_testing::seeded(1))]
         #[test]
         fn a_median_is_a_bucket_or_nothing(bound in "NaN|-?inf|[-0-9e.\"} ]{0,8}") {
             let found = quantile(&metrics(&bound), FSYNC, 0.5).map(|time| time.as_secs_f64());

@@ -137,7 +137,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fixture::seeded;
 
     #[test]
     fn the_search_path_is_that_of_a_pod() {
@@ -155,7 +154,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded(ProptestConfig::default()))]
+        #![proptest_config(regent_testing::seeded(1))]
 
         #[test]
         fn an_answer_has_no_more_addresses_than_it_declares(

@@ -123,7 +123,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fixture::{evidence, seeded};
+    use crate::fixture::evidence;
     use crate::history::Fate;
 
     fn servers() -> Vec<NodeName> {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded(ProptestConfig::with_cases(50)))]
+        #![proptest_config(ProptestConfig { cases: 50, ..regent_testing::seeded(1) })]
 
         #[test]
         fn any_log_gives_events_in_time_order(

@@ -9,6 +9,7 @@ use super::ReferencedFiles;
 use super::identity::{self, MacAddresses};
 use super::plan::{complete, host, plan};
 use super::twin_addresses::{assign_pod_subnets, in_one_network};
+use crate::config::layout::CONTROL_PLANE_PROGRAMS;
 use crate::config::{ClusterSpec, Connect, Driver, PodNetwork, RELOAD_FLAG, SecretsCipher};
 use crate::name::{NameError, NodeName};
 use crate::plan::{NodePlan, NodeRole, Plan};
@@ -138,13 +139,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
 /// Adds a final patch that lowers the static pods' resource requests. The user's patches may request more than a twin's
 /// node has.
 fn lower_resource_requests(twin: &mut Plan) {
-    const PROGRAMS: [&str; 4] = [
-        "etcd",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-    ];
-    for program in PROGRAMS {
+    for program in ["etcd"].into_iter().chain(CONTROL_PLANE_PROGRAMS) {
         if twin
             .patches
             .iter()

@@ -28,6 +28,19 @@ pub enum NodeRole {
     Worker,
 }
 
+impl NodeRole {
+    /// The role's name in tables.
+    #[doc(hidden)]
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::LoadBalancer => "load balancer",
+            Self::Etcd => "etcd",
+            Self::ControlPlane => "control plane",
+            Self::Worker => "worker",
+        }
+    }
+}
+
 /// One node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

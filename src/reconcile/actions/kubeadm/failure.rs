@@ -82,7 +82,6 @@ pub(super) fn keep(path: &Utf8Path, heading: &str, log: &str) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -131,7 +130,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(72), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(regent_testing::seeded(72))]
         #[test]
         fn a_cause_is_short_and_has_no_control_characters(log in "((error|\\[ERROR A\\]: )?(?s:.){0,500}\n){0,6}") {
             let cause = cause(&log);

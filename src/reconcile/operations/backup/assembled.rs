@@ -304,7 +304,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(62), ..ProptestConfig::with_cases(64) })]
+        #![proptest_config(ProptestConfig { cases: 64, ..regent_testing::seeded(62) })]
 
         #[test]
         fn a_truncated_or_altered_stream_is_no_snapshot(missing in 2usize..1400, altered in 0usize..1056) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 
 use camino::Utf8Path;
+use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::config::{Architecture, KubernetesVersion};
 use serde::{Deserialize, Serialize};
 
@@ -30,13 +31,6 @@ const REGISTRY: &str = "registry.k8s.io/";
 const KUBERNETES: [&str; 3] = ["kubeadm", "kubectl", "kubelet"];
 const CONTAINERD: [&str; 3] = ["containerd", "containerd-shim-runc-v2", "ctr"];
 const ETCD: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
-
-/// The binaries that only images contain, and that regent runs on the host to check flags.
-const CONTROL_PLANE: [&str; 3] = [
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 /// The hashes of upstream's files, and the digests of its images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -253,7 +247,8 @@ impl Release {
         for name in &projects.images {
             images.insert(name.clone(), self.image(name)?);
         }
-        let programs = [KUBERNETES, CONTROL_PLANE, CONTAINERD].concat();
+        // Only images contain the control plane's programs, which regent runs on the host to check flags.
+        let programs = [KUBERNETES, CONTROL_PLANE_PROGRAMS, CONTAINERD].concat();
         for name in programs.into_iter().chain(["crictl", "runc"]) {
             let program = self.program(version, recipe, name, Architecture::Amd64)?;
             binaries.extend(program.map(|program| (name.to_owned(), program)));

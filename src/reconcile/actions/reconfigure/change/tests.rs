@@ -1,5 +1,4 @@
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed};
 use serde_json::json;
 
 use super::*;
@@ -119,7 +118,7 @@ fn sorted(flags: Value) -> Value {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 200, rng_seed: RngSeed::Fixed(62), failure_persistence: None, ..Config::default() })]
+    #![proptest_config(ProptestConfig { cases: 200, ..regent_testing::seeded(62) })]
 
     /// After an interruption, regent does not know which of two settings a node has, and applies both differences.
     #[test]

@@ -3,6 +3,7 @@
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::node::NodeFile;
 use regent_model::certificate;
+use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::config::{KubernetesVersion, SECRETS_FLAG};
 use regent_model::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
 use regent_model::plan::{Layout, Plan, is_plain};
@@ -47,12 +48,7 @@ impl Files {
 
     /// The cluster's version, by the image tags in the control plane's static pod manifests.
     pub(super) fn kubernetes(&self) -> Option<KubernetesVersion> {
-        let components = [
-            "kube-apiserver",
-            "kube-controller-manager",
-            "kube-scheduler",
-        ];
-        components.into_iter().find_map(|component| {
+        CONTROL_PLANE_PROGRAMS.into_iter().find_map(|component| {
             let manifest = self.get(&format!("/etc/kubernetes/manifests/{component}.yaml"))?;
             let manifest = String::from_utf8_lossy(manifest);
             manifest

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::config::{Architecture, KubernetesVersion};
 
-use super::{CONTAINERD, CONTROL_PLANE, ETCD, KUBERNETES, Projects, REGISTRY, Release};
+use super::{CONTAINERD, ETCD, KUBERNETES, Projects, REGISTRY, Release};
 use crate::Derivation;
 use crate::image::ImageError;
 use crate::image::recipe::{self, KubernetesRecipe};
@@ -39,7 +40,7 @@ impl Projects {
             .or_else(|| archive(Asset::containerd, &self.containerd, &CONTAINERD))
             .or_else(|| archive(Asset::crictl, &self.crictl, &["crictl"]))
             .or_else(|| archive(Asset::etcd, &self.etcd, &ETCD))
-            .or_else(|| among(&CONTROL_PLANE).map(image))
+            .or_else(|| among(&CONTROL_PLANE_PROGRAMS).map(image))
     }
 }
 
