@@ -200,6 +200,7 @@ fn slowed_machines_are_emulated_and_keep_their_date() {
         everything(&plan).contains("ttl: 600m0s"),
         "the token outlasts slow joins"
     );
+    assert!(everything(&plan).contains("srvtcpka-idle 20s\n    srvtcpka-intvl 20s\n"));
 }
 
 #[test]

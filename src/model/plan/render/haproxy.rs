@@ -92,6 +92,8 @@ fn fast(plan: &Plan, balancer: &Balancer) -> String {
         format!(" check-sni {name} verifyhost {name} tcp-ut 1s")
     });
     let unchecked = servers(plan, |_| " tcp-ut 1s".to_owned());
+    // One of the nodes' seconds. The kernel times keepalives by its ticks, which a slowdown leaves in real time.
+    let keepalive = plan.slowdown;
     format!(
         "{global}    # Connections of a process that a reload replaced end with it, at last.
     hard-stop-after 1h
@@ -109,8 +111,8 @@ defaults
     option redispatch 1
     # With tcp-ut below: an idle connection to a silent node ends after one to two seconds.
     option srvtcpka
-    srvtcpka-idle 1s
-    srvtcpka-intvl 1s
+    srvtcpka-idle {keepalive}s
+    srvtcpka-intvl {keepalive}s
     srvtcpka-cnt 2
     # Shorter ones cut idle watches and `kubectl exec`.
     timeout client 1h
