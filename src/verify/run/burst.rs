@@ -16,9 +16,9 @@ const MAX_BUSY: f64 = 0.95;
 
 impl Run<'_> {
     /// Starts the burst, or starts it again. Returns false if the run has none: a command has no single moment, and
-    /// neither a saturated host nor emulated CPUs in real time could bear it.
+    /// neither a saturated host nor emulated CPUs could bear it.
     pub(super) fn sample_densely(&self, probes: &Probes) -> bool {
-        let is_too_slow = is_emulated(&self.record.subject) && !self.site.plan.is_slowed();
+        let is_too_slow = is_emulated(&self.record.subject);
         let is_too_busy = self.baseline_busy > MAX_BUSY;
         if !self.scenario.dense || self.operation.is_some() || is_too_slow || is_too_busy {
             return false;
