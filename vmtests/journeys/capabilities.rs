@@ -42,7 +42,8 @@ capabilities! {
         Containers, Real, "Labs of containers", "On Debian 12 with cgroup v1 or v2. CPU weights were checked on v1 only.";
         Workstation, Real, "A host with systemd, cgroup v2, AppArmor, Docker and its own libvirt", "An emulated Debian 13, not real hardware and not Ubuntu. The Debian package, one control-plane node, one worker and a reboot; no verdict.";
         Machines, Real, "Virtual machines without Kubernetes", "Emulated.";
-        ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No snapshots or upgrades. The run with three control-plane nodes has not yet passed unattended.";
+        ClustersOnMachines, Real, "Clusters on virtual machines", "Emulated. No snapshots or upgrades.";
+        MachineFailover, Real, "Three control-plane virtual machines lose their leader", "Emulated, with clocks slowed 20 times. The lost node is not started again, and no budget is required.";
         MachineFeatures, Real, "Egress, the image cache, `load`, ports, add-ons, `stop` and checks on a virtual machine", "One emulated node, with the mirror's images.";
         Kvm, StandIn, "KVM", "On an emulated processor, `doctor` boots its test guest and libvirt starts a node, which is paused at once. No cluster has run under KVM.";
         SharedLibvirt, Real, "The system's libvirt";
