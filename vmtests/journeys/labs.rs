@@ -95,6 +95,7 @@ pub fn recovery() -> Vec<Journey> {
             Ci(platform::coredns_runs_on_every_node),
             Ci(platform::outside_names_are_denied_at_once),
             Ci(platform::pods_can_have_user_namespaces),
+            Ci(platform::pods_coalesce_their_timers),
             Ci(platform::built_images_are_like_upstreams),
             Ci(platform::mounts_propagate_between_node_and_pod),
             Long(platform::services_survive_a_restart_of_kube_proxy),

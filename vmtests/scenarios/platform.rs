@@ -82,6 +82,14 @@ pub fn pods_can_have_user_namespaces(lab: &Lab) -> Result {
     )
 }
 
+/// Neither systemd nor the container runtime resets the node's timer slack.
+pub fn pods_coalesce_their_timers(lab: &Lab) -> Result {
+    equal(
+        lab.ssh("m1", "cat /proc/$(pgrep --exact etcd)/timerslack_ns")?,
+        "2000000\n",
+    )
+}
+
 /// CoreDNS and pause run as the users of upstream's images, and CoreDNS has a CA bundle for `forward . tls://`.
 pub fn built_images_are_like_upstreams(lab: &Lab) -> Result {
     equal(
