@@ -195,7 +195,7 @@ pub fn new_clusters() -> Vec<Journey> {
         },
         journey! { "conversion", 8 minutes, Sequential,
             Fixture(containers::a_cluster_comes_up_behind_a_jump_host),
-            Long(containers::a_verification_works_through_the_jump_host),
+            Long(containers::a_verification_works_through_the_jump_host).alone(),
             Release(containers::a_kill_and_a_replacement_are_measured_through_the_jump_host),
             Long(containers::ssh_and_backups_work_through_the_jump_host),
             Long(conversion::a_released_cluster_gets_disk_protection),
