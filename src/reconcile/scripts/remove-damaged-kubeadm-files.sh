@@ -6,7 +6,7 @@
 # shellcheck disable=SC2154 # That fragment sets $cut and $pem.
 set -eu
 # shellcheck disable=SC2086 # A list of file names.
-rm -f $cut
+rm -fd $cut
 for file in *.conf manifests/*.yaml /var/lib/kubelet/config.yaml "$pem"; do [ -s "$file" ] || rm -f "$file"; done
 for crt; do
 	key=${crt%.crt}.key

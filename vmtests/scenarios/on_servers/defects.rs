@@ -7,13 +7,16 @@ use crate::harness::servers::{FIRST, SECOND, Servers, THIRD};
 use crate::scenarios::recovery::END;
 
 /// For the first control-plane node. It deletes the Secret from `--upload-certs`, adds the etcd member that a failed join of
-/// the third server would leave, and deletes two kubeconfigs.
+/// the third server would leave, and deletes two kubeconfigs. The scheduler then restarts, and containerd creates a directory
+/// in the place of its kubeconfig.
 const ON_FIRST: &str = "
 kubectl --namespace kube-system delete secret kubeadm-certs
 cd /etc/kubernetes/pki/etcd
 kubectl --namespace kube-system exec etcd-server1 -- etcdctl --cacert $PWD/ca.crt --cert $PWD/server.crt --key $PWD/server.key \\
     member add server3 --peer-urls https://198.18.0.23:2380
-rm /etc/kubernetes/scheduler.conf /etc/kubernetes/kubelet.conf";
+rm /etc/kubernetes/scheduler.conf /etc/kubernetes/kubelet.conf
+pkill --exact kube-scheduler || true
+timeout 120 sh -c 'until [ -d /etc/kubernetes/scheduler.conf ]; do sleep 1; done'";
 
 /// For the second: expires the API server's certificate and deletes `admin.conf`.
 const ON_SECOND: &str = "end apiserver.crt ca; rm /etc/kubernetes/admin.conf";

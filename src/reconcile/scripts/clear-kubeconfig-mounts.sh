@@ -1,0 +1,9 @@
+#!/bin/sh
+# Stops kubelet if a static pod's kubeconfig is missing. At each restart of that pod's container, containerd would create
+# a directory in the file's place. Takes no arguments.
+set -eu
+for file in /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf; do
+	[ ! -f "$file" ] || continue
+	systemctl stop kubelet
+	rm -fd "$file"
+done
