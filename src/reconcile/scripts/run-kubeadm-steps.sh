@@ -28,6 +28,8 @@ if [ -f $host ] && ! sh $host is_joined; then records_ca=true; fi
 status=0
 steps >/var/log/regent/kubeadm.log 2>&1 || status=$?
 ! $records_ca || sh $host record_cluster_ca 2>/dev/null || true
-rm -f "$config"
+# A kubelet that was stopped for these steps starts even if they have failed, or regent has died.
+[ ! -e /run/regent-stopped-kubelet ] || systemctl start kubelet
+rm -f "$config" /run/regent-stopped-kubelet
 [ "$flush" != sync ] || sync
 exit $status

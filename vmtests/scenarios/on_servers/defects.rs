@@ -78,7 +78,7 @@ pub fn a_third_node_repairs_every_defect(servers: &Servers) -> Result {
         .try_for_each(|defect| lacks(&findings, defect))?;
     servers.on(
         1,
-        "test -s /etc/kubernetes/scheduler.conf; test -s /etc/kubernetes/kubelet.conf",
+        "grep -q server: /etc/kubernetes/scheduler.conf; test -s /etc/kubernetes/kubelet.conf",
     )?;
     servers.on(2, "test -s /etc/kubernetes/admin.conf")?;
     equal(untouched()?, before)
