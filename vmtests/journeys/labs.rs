@@ -167,6 +167,7 @@ pub fn recovery() -> Vec<Journey> {
         },
         journey! { "kills", 6 minutes, Sequential,
             Fixture(operations::one_master_comes_up),
+            Long(recovery::kubelet_returns_after_a_killed_repair),
             Long(operations::a_migration_is_killed_with_the_leader),
             Long(operations::a_sample_of_operations_is_killed_with_the_leader, KilledOperations),
             Long(operations::a_sample_of_operations_resumes_after_kills),

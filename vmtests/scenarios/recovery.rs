@@ -169,6 +169,19 @@ pub fn a_killed_node_comes_back(lab: &Lab) -> Result {
     equal(lab.ssh("m2", removed)?, "")
 }
 
+/// `up` stops kubelet while it restores a static pod's kubeconfig, and is killed just then.
+pub fn kubelet_returns_after_a_killed_repair(lab: &Lab) -> Result {
+    const AWAIT_STOP: &str =
+        "timeout 60 sh -c 'while systemctl is-active -q kubelet; do sleep 0.05; done'";
+    const IS_BACK: &str = "test -f /etc/kubernetes/scheduler.conf; systemctl is-active kubelet";
+    lab.ssh("m1", "rm /etc/kubernetes/scheduler.conf")?;
+    let up = Background::start(lab.command("up")?)?;
+    lab.ssh("m1", AWAIT_STOP)?;
+    up.kill()?;
+    eventually(|| lab.ssh("m1", IS_BACK))?;
+    lab.run("up").map(drop)
+}
+
 /// Writes fail, `status` names the alarm, and `etcd defrag` clears it.
 pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
     /// Raises the NOSPACE alarm, as etcd does when its quota is exhausted. etcd then rejects all writes.
