@@ -114,8 +114,9 @@ bench-scale RUNS="3" WORKERS="20": binary
 bench-planning:
     cargo test --quiet --locked --package regent-reconcile time_of_observing_and_planning -- --ignored --nocapture
 
-# Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 35 minutes)
-bench-tuning: (benchmark "tuning")
+# Failover with `tuning: fastest`, as ratios to `fast`: two turns of RUNS runs each (root, a minute per run)
+bench-tuning RUNS="10":
+    REGENT_RUNS={{ quote(RUNS) }} {{ quote(just_executable()) }} benchmark tuning
 
 # The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
 bench-first-verdict VERSION="1.37": binary

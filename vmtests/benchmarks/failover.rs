@@ -48,31 +48,31 @@ fn outage(run: &Verdict, probe: Probe) -> Option<f64> {
     report.recovered.then_some(report.outage_ms)
 }
 
-/// Each run cuts the power of a node that leads etcd and runs the active controller manager. The two tunings take turns of ten
-/// runs, each on a new cluster. The figures mean little unless every run passes, so that is required after the table.
+/// Each run cuts the power of a node that leads etcd and runs the active controller manager. The two tunings take two turns
+/// of `REGENT_RUNS` runs, each on a new cluster. The figures mean little unless every run passes, so that is required after the table.
 pub fn time_fastest_beside_fast(lab: &Lab) -> Result {
-    let mut runs: [Vec<Verdict>; 2] = Default::default();
+    let mut verdicts: [Vec<Verdict>; 2] = Default::default();
     for (at, tuning) in [(0, "fast"), (1, "fastest")].repeat(2) {
         lab.write(&format!("loadBalancer: {{tuning: {tuning}}}\n"))?;
         lab.run("up")?;
-        for _ in 0..10 {
+        for _ in 0..runs() {
             lab.is_healthy()?;
             lead_etcd_next_to_the_controller_manager(lab)?;
             // The hold outlasts the 15 s leases.
             let verdict = lab.verdict("verify --target controller-manager-leader --hold 20")?;
             contains(&verdict["fault"]["words"], "etcd leader")?;
-            runs[at].push(serde_json::from_value(verdict)?);
+            verdicts[at].push(serde_json::from_value(verdict)?);
         }
         lab.down()?;
     }
     println!("| median (range) | `fast` | `fastest` | ratio |");
     for (name, figure) in FIGURES {
-        let [fast, fastest] = runs
+        let [fast, fastest] = verdicts
             .each_ref()
             .map(|runs| Spread::of(runs.iter().map(|run| figure(run).unwrap_or(f64::INFINITY))));
         compare(name, &fast, &fastest);
     }
-    let others = runs
+    let others = verdicts
         .iter()
         .flatten()
         .filter(|run| run.verdict != Ruling::Pass);
