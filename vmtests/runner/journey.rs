@@ -31,7 +31,7 @@ pub struct Step {
     pub name: &'static str,
     pub suite: Suite,
     pub proves: &'static [Capability],
-    /// Whether nothing else may run meanwhile, because the step needs a valid verdict. Even an idle cluster can void one.
+    /// Whether nothing else may run meanwhile. Most such steps need a valid verdict, and even an idle cluster can void one.
     pub is_alone: bool,
 }
 

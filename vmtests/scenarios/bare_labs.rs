@@ -269,6 +269,9 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Result {
 }
 
 /// In a shared libvirt, regent creates and deletes only its own objects. Another lab plays the host of that libvirt.
+///
+/// That host shares this machine's cgroups, but not its list of labs. Each would take the other's nodes for leftovers, so the
+/// step runs alone.
 pub fn a_shared_libvirt_keeps_its_own_domains(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned("machine")?);
     let (paths, node) = (state.lab(&plan), &plan.nodes[1]);
