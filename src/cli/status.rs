@@ -142,7 +142,7 @@ fn expiries(all: &[reconcile::Expiry], remedy: &str) -> String {
 fn backup_lines(backups: &reconcile::Backups) -> String {
     let newest = match (&backups.newest, &backups.node) {
         (Some(name), Some(node)) => format!("the newest is {name}, on {node}"),
-        _ => "none yet".to_owned(),
+        _ => "none found on the nodes that answer".to_owned(),
     };
     let mut text = format!("backups  {newest}\n");
     for node in &backups.failed {

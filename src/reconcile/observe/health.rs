@@ -125,15 +125,20 @@ pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
         Some(api) => check(plan, observed, api),
         None => Some("unknown, because the API does not answer".to_owned()),
     };
+    // These checks confirm the API's state on each node. They fail for a silent node, which may only be slow.
+    let contacted = observed.nodes.keys();
+    let silent = contacted.filter(|name| observed.guest(name).is_none());
+    let silent = listed("could not check", silent);
+    let on_nodes = |check: ApiCheck| join_problems([silent.clone(), Some(with_api(check)?)]);
     let named = [
         (CheckKind::Domains, domains(plan, observed)),
         (CheckKind::LoadBalancer, balancer(plan, observed)),
         (CheckKind::Etcd, etcd::members(plan, observed)),
         (CheckKind::Api, ready(observed)),
-        (CheckKind::Controllers, with_api(controllers)),
-        (CheckKind::Nodes, with_api(nodes)),
-        (CheckKind::Dns, with_api(dns)),
-        (CheckKind::KubeProxy, with_api(proxies)),
+        (CheckKind::Controllers, on_nodes(controllers)),
+        (CheckKind::Nodes, on_nodes(nodes)),
+        (CheckKind::Dns, on_nodes(dns)),
+        (CheckKind::KubeProxy, on_nodes(proxies)),
         (CheckKind::Certificates, certificates(plan, observed)),
         (CheckKind::Addons, super::addons::problem(plan, observed)),
     ];
@@ -262,7 +267,7 @@ fn controllers(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> O
         let mut pods = api.controller_pods.iter();
         pods.any(|pod| pod.name == *name && runs(observed, pod))
     };
-    listed("not running", wanted.filter(|name| !runs(name)))
+    listed("not seen running", wanted.filter(|name| !runs(name)))
 }
 
 fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<String> {
@@ -288,7 +293,7 @@ fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<
     join_problems([
         listed("not ready", unready),
         listed("CNI plugin not ready", without_network),
-        listed("has not reported since it booted", old),
+        listed("no report seen since its boot", old),
         listed("short of resources", pressed),
         listed("no pod CIDR", without_range.map(|(name, _)| name)),
         listed("no control-plane label", unmarked),
@@ -340,7 +345,7 @@ fn proxies(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Optio
     let living = api.proxy_pods.iter().filter(|pod| lives(observed, pod));
     let with: BTreeSet<_> = living.filter_map(|pod| pod.node.as_deref()).collect();
     let without = hosts.filter(|node| !with.contains(node.name.as_str()));
-    listed("not running", names(without))
+    listed("not seen running", names(without))
 }
 
 /// Whether a pod is ready now. If the API shows it as ready but its containers are not running, the status is stale: it

@@ -106,7 +106,7 @@ fn a_scheduler_that_does_not_run_is_missing() {
         .retain(|pod| pod.name != "kube-controller-manager-m3");
     assert_eq!(
         missing(&cluster),
-        ["controllers: not running: kube-scheduler-m2, kube-controller-manager-m3"]
+        ["controllers: not seen running: kube-scheduler-m2, kube-controller-manager-m3"]
     );
 }
 
@@ -123,11 +123,11 @@ fn stale_status_is_not_trusted() {
     assert_eq!(
         missing(&cluster),
         [
-            "controllers: not running: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
+            "controllers: not seen running: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
              kube-scheduler-m2, kube-controller-manager-m3, kube-scheduler-m3",
-            "nodes: has not reported since it booted: m1, m2, m3, w1",
+            "nodes: no report seen since its boot: m1, m2, m3, w1",
             "DNS: coredns 0 of 4",
-            "kube-proxy: not running: m1, m2, m3, w1"
+            "kube-proxy: not seen running: m1, m2, m3, w1"
         ]
     );
     for node in &nodes {
@@ -156,7 +156,7 @@ fn a_kubelet_that_has_gone_silent_is_missing_before_the_controller_notices() {
     lease(&mut cluster.1, "w1", 21);
     assert_eq!(
         missing(&cluster),
-        ["nodes: has not reported since it booted: w1"]
+        ["nodes: no report seen since its boot: w1"]
     );
 }
 
@@ -273,10 +273,10 @@ fn unreachable_components_are_named() {
         [
             "domains: does not answer: m3 (no answer within 4s)",
             "etcd: no healthy voting member: m3",
-            "controllers: not running: kube-controller-manager-m3, kube-scheduler-m3",
-            "nodes: has not reported since it booted: m3",
-            "DNS: coredns 3 of 4",
-            "kube-proxy: not running: m3",
+            "controllers: could not check: m3; not seen running: kube-controller-manager-m3, kube-scheduler-m3",
+            "nodes: could not check: m3; no report seen since its boot: m3",
+            "DNS: could not check: m3; coredns 3 of 4",
+            "kube-proxy: could not check: m3; not seen running: m3",
         ]
     );
     cluster.1.api = Api::Silent("connection refused".to_owned());
