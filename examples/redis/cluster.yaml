@@ -1,4 +1,4 @@
-# The default lab, with two checks of the application. See docs/guides/test-your-application.md.
+# A sealed lab with the default nodes, with two checks of the application. See docs/guides/test-your-application.md.
 apiVersion: regent/v1
 name: shop
 checks:
