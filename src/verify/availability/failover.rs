@@ -4,7 +4,7 @@ use regent_infra::host_checks::{Finding, doubtful, finding, fine};
 use regent_model::config::{Endpoint, PodFailover, Tuning};
 use regent_model::plan::Plan;
 
-/// In seconds, as measured with `tuning: kubeadm-docs`, and with an external etcd (`docs/reference/figures.md`).
+/// In seconds, as measured with `tuning: kubeadm-docs`, and with an external etcd (`docs/reference/tuning.md`).
 const SLOW_OUTAGE: u8 = 11;
 
 /// Returns the finding about the outage. None for a cluster that cannot fail over, which other findings report.
