@@ -205,7 +205,7 @@ pub fn features() -> Vec<Journey> {
             Long(simulated_host::simulated_hosts_reach_only_their_outside),
             Release(etcd::etcd_keeps_every_write_through_faults),
         },
-        journey! { "shared-libvirt", 1 minutes, Sequential,
+        journey! { "shared-daemon", 1 minutes, Sequential,
             Fixture(bare_labs::the_node_image_is_built),
             Long(bare_labs::a_shared_libvirt_keeps_its_own_domains, SharedLibvirt).alone(),
         },
