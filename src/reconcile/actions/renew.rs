@@ -117,10 +117,10 @@ pub(crate) async fn restore(site: &Site, node: &NodeName) -> Result<(), Reconcil
         api: None,
     };
     let clear_mounts = script_file!("../scripts/clear-kubeconfig-mounts.sh").plain();
-    kubeadm::run_after(site, node, &clear_mounts, run).await?;
+    let restored = kubeadm::run_after(site, node, &clear_mounts, run).await;
     // A running kubelet has seen the static pods disappear and may miss their return: it can read a half-written file,
-    // and does not start the same pod again.
-    membership::start_kubelet(site, node).await
+    // and does not start the same pod again. A stopped one must start again even if kubeadm's unit never ran.
+    restored.and(membership::start_kubelet(site, node).await)
 }
 
 /// Renews all of kubeadm's certificates with the existing keys. This needs no API.
