@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use camino::Utf8Path;
-use regent_model::event::{Event, Events};
+use regent_model::event::{Event, Events, chain};
 
 use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries, without_login};
 use super::error::FetchError;
 use super::schedule::join_all;
-use super::snapshot::SnapshotArchive;
+use super::snapshot::{LocateError, SnapshotArchive};
 use super::{Mirrors, Sha256};
 
 /// A file on a mirror, identified by its hash.
@@ -157,8 +157,10 @@ impl Fetcher {
             return Ok(Some("the snapshot archive is turned off".to_owned()));
         };
         let name = format!("the snapshot archive {}", without_login(archive.base()));
-        let trouble = match archive.locate(&download.file, &|url| self.document(url)) {
-            Err(trouble) => Some(trouble),
+        let get = |url: &str| through_proxy(url, |url| self.http.document(url, DOCUMENT_LIMIT));
+        let trouble = match archive.locate(&download.file, &get) {
+            Err(LocateError::Download(DownloadError::Unreachable { reason, .. })) => Some(reason),
+            Err(error) => Some(chain(&error)),
             Ok(urls) => match self.try_each(urls, download, out, progress)? {
                 Some(unavailable) => unavailable.trouble,
                 None => {
@@ -174,16 +176,6 @@ impl Fetcher {
             Some(trouble) => format!("{name} cannot be reached ({trouble})"),
             None => format!("{name} does not have it"),
         }))
-    }
-
-    /// Downloads a small document; none if the server does not have it.
-    fn document(&self, url: &str) -> Result<Option<Vec<u8>>, String> {
-        match through_proxy(url, |url| self.http.document(url, DOCUMENT_LIMIT)) {
-            Ok(body) => Ok(Some(body)),
-            Err(DownloadError::NotFound { .. }) => Ok(None),
-            Err(DownloadError::Unreachable { reason, .. }) => Err(reason),
-            Err(error) => Err(error.to_string()),
-        }
     }
 
     /// Whether any mirror has the file, judged by a HEAD request.

@@ -8,6 +8,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::download::DownloadError;
+
 /// The variable that holds the archive's base URL, or `off`.
 const VARIABLE: &str = "REGENT_DEBIAN_SNAPSHOT";
 
@@ -24,8 +26,17 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotArchive(String);
 
-/// Downloads a JSON document. Returns none for "not found", and the reason for any other failure.
-pub(super) type Get<'a> = &'a dyn Fn(&str) -> Result<Option<Vec<u8>>, String>;
+/// Downloads a JSON document.
+pub(super) type Get<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, DownloadError>;
+
+/// Why the archive could not be searched.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LocateError {
+    #[error(transparent)]
+    Download(#[from] DownloadError),
+    #[error("unexpected answer")]
+    Answer(#[from] serde_json::Error),
+}
 
 #[derive(Deserialize)]
 struct Listing<T> {
@@ -63,7 +74,7 @@ impl SnapshotArchive {
 
     /// Returns the URLs of the files that may be the package at `path` on a mirror. Empty if the archive does not know
     /// it.
-    pub(super) fn locate(&self, path: &str, get: Get<'_>) -> Result<Vec<String>, String> {
+    pub(super) fn locate(&self, path: &str, get: Get<'_>) -> Result<Vec<String>, LocateError> {
         let Some([name, version, architecture]) = package(path) else {
             return Ok(Vec::new());
         };
@@ -72,7 +83,7 @@ impl SnapshotArchive {
             self.0,
             utf8_percent_encode(name, SEGMENT)
         );
-        let files_of = |version: &str| -> Result<Vec<BinaryFile>, String> {
+        let files_of = |version: &str| -> Result<Vec<BinaryFile>, LocateError> {
             let version = utf8_percent_encode(version, SEGMENT);
             let mut files: Vec<BinaryFile> = list(&format!("{base}/{version}/binfiles"), get)?;
             files.retain(|file| file.architecture == architecture && is_sha1(&file.hash));
@@ -93,13 +104,12 @@ impl SnapshotArchive {
     }
 }
 
-fn list<T: DeserializeOwned>(url: &str, get: Get<'_>) -> Result<Vec<T>, String> {
-    let Some(body) = get(url)? else {
-        return Ok(Vec::new());
-    };
-    let listing = serde_json::from_slice::<Listing<T>>(&body);
-    let listing = listing.map_err(|error| format!("unexpected answer: {error}"))?;
-    Ok(listing.result)
+fn list<T: DeserializeOwned>(url: &str, get: Get<'_>) -> Result<Vec<T>, LocateError> {
+    match get(url) {
+        Ok(body) => Ok(serde_json::from_slice::<Listing<T>>(&body)?.result),
+        Err(DownloadError::NotFound { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Splits `…/NAME_VERSION_ARCHITECTURE.deb`.
