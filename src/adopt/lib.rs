@@ -27,12 +27,12 @@ use base64::engine::general_purpose::STANDARD;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, brings_network};
-use regent_infra::node::Node;
+use regent_infra::node::{Node, NodeError};
 use regent_infra::server_checks::{self, LookError};
 use regent_model::certificate;
 use regent_model::config::yaml;
 use regent_model::config::{Destination, KubernetesVersion, SshSpec};
-use regent_model::event::chain;
+use regent_model::name::NodeName;
 use serde_json::Value;
 
 pub use describe::Description;
@@ -131,6 +131,17 @@ pub enum AdoptError {
     Yaml(#[from] yaml::Error),
 }
 
+/// Why [`inspect`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum InspectError {
+    /// The node could not be reached, or the script failed.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The named part of the node's output is missing or malformed.
+    #[error("{0}: cannot read the {1}")]
+    Unread(NodeName, &'static str),
+}
+
 /// Inspects the cluster of which `machine` is a control-plane node.
 ///
 /// # Errors
@@ -152,10 +163,10 @@ pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
 }
 
 /// Inspects the cluster again, on a control-plane node that regent already reaches.
-pub async fn inspect(node: &Node) -> Result<Cluster, String> {
+pub async fn inspect(node: &Node) -> Result<Cluster, InspectError> {
     let output = node.script(INSPECT_SCRIPT).deadline(INSPECT_TIMEOUT).run();
-    let output = output.await.map_err(|error| chain(&error))?;
-    Cluster::read(&output).map_err(|what| format!("{}: cannot read the {what}", node.name()))
+    let output = output.await?;
+    Cluster::read(&output).map_err(|what| InspectError::Unread(node.name().clone(), what))
 }
 
 /// Inspects the cluster behind an API, through the first control-plane node that accepts the login. Also returns that

@@ -13,6 +13,7 @@ use regent_adopt::limits::{Limit, LimitKind, Operation, too_old};
 use regent_clients::kubernetes;
 use regent_infra::lab::LabPaths;
 use regent_infra::site::Site;
+use regent_model::event::chain;
 use regent_model::file;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodeRole, Plan};
@@ -40,7 +41,7 @@ async fn current(site: &Site) -> Vec<Limit> {
     let nodes = nodes.filter_map(|node| site.node(&node.name));
     let inspections = nodes.map(|node| {
         Box::pin(async move {
-            let cluster = adopt::inspect(node).await?;
+            let cluster = adopt::inspect(node).await.map_err(|error| chain(&error))?;
             match cluster.has_authority(trusted) {
                 true => Ok(cluster.limits()),
                 false => Err(format!("{} belongs to another cluster", node.name())),
