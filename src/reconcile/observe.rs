@@ -23,6 +23,7 @@ use regent_clients::kubernetes::{self, Kubernetes};
 use regent_infra::provider::{Capabilities, DomainState};
 use regent_infra::site::Site;
 use regent_model::config::Driver;
+use regent_model::event::chain;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
 use regent_model::node_time;
@@ -215,7 +216,7 @@ async fn nodes(
         };
         let inside = match look::at(session, node, &site.plan, timeouts).await {
             Ok(guest) => Inside::Answers(Box::new(guest)),
-            Err(why) => Inside::Silent(why),
+            Err(error) => Inside::Silent(chain(&error)),
         };
         (node.name.clone(), inside)
     });

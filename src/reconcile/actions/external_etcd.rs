@@ -5,14 +5,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use regent_clients::etcd::{self, Client, Consistency, Member};
+use regent_clients::etcd::{self, Client, Consistency, EtcdError, Member};
 use regent_infra::node::NodeFile;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 use regent_model::plan::render::kubeadm::etcd_member;
-use regent_model::wait;
+use regent_model::wait::{self, Late};
 
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
@@ -38,6 +38,19 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 const PAUSE: Duration = Duration::from_millis(300);
 
+/// Why an attempt to start, add or promote a member failed.
+#[derive(Debug, thiserror::Error)]
+enum MemberError {
+    #[error(transparent)]
+    Etcd(#[from] EtcdError),
+    #[error("it has no leader")]
+    NoLeader,
+    #[error("another learner has not been promoted yet")]
+    OtherLearner,
+    #[error("no other member answers with a quorum")]
+    NoQuorum,
+}
+
 /// Creates etcd's CA and its first member, after checking again that no other node has data.
 pub(crate) async fn bootstrap(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     control_plane::refuse_second_cluster(site, node).await?;
@@ -46,8 +59,8 @@ pub(crate) async fn bootstrap(site: &Site, node: &NodeName) -> Result<(), Reconc
     let at = etcd::client_address(planned(site, node)?.address);
     let leads = async || match client.status(at).await {
         Ok(status) if status.leader != 0 => Ok(()),
-        Ok(_) => Err("it has no leader".to_owned()),
-        Err(error) => Err(chain(&error)),
+        Ok(_) => Err(MemberError::NoLeader),
+        Err(error) => Err(MemberError::Etcd(error)),
     };
     until(node, CATCH_UP_TIMEOUT, leads).await
 }
@@ -80,7 +93,7 @@ pub(crate) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
     // etcd refuses this until the learner has caught up.
     let promote = async || {
         let promoted = client.promote(other_member(site, node).await?, own).await;
-        promoted.map_err(|error| chain(&error))
+        promoted.map_err(MemberError::Etcd)
     };
     until(node, CATCH_UP_TIMEOUT, promote).await
 }
@@ -91,28 +104,25 @@ async fn add_learner(
     client: &Client,
     node: &NodeName,
     peer: &str,
-) -> Result<Vec<Member>, String> {
+) -> Result<Vec<Member>, MemberError> {
     let other = other_member(site, node).await?;
-    let describe = |error| chain(&error);
-    let list = client.members(other, Consistency::Linearizable);
-    let mut list = list.await.map_err(describe)?;
+    let mut list = client.members(other, Consistency::Linearizable).await?;
     if list.members.iter().all(|member| member.peer != peer) {
         // etcd may remember a member that it has refused (see `etcd_join_order`).
         if list.members.iter().any(|member| member.learner) {
-            return Err("another learner has not been promoted yet".to_owned());
+            return Err(MemberError::OtherLearner);
         }
-        list = client.add_learner(other, peer).await.map_err(describe)?;
+        list = client.add_learner(other, peer).await?;
     }
     Ok(list.members)
 }
 
 /// The client address of another member that accepts membership changes.
-async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
+async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, MemberError> {
     let etcd = observe_etcd(site, &[node]).await;
     let mut others = site.plan.etcd_nodes().filter(|other| other.name != *node);
     let other = others.find(|other| etcd.takes_changes(&other.name));
-    let other = other.filter(|_| etcd.quorum);
-    let other = other.ok_or_else(|| "no other member answers with a quorum".to_owned())?;
+    let other = other.filter(|_| etcd.quorum).ok_or(MemberError::NoQuorum)?;
     Ok(etcd::client_address(other.address))
 }
 
@@ -120,10 +130,13 @@ async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, String
 async fn until<T>(
     node: &NodeName,
     limit: Duration,
-    attempt: impl AsyncFn() -> Result<T, String>,
+    attempt: impl AsyncFn() -> Result<T, MemberError>,
 ) -> Result<T, ReconcileError> {
     let done = wait::until(limit, PAUSE, attempt).await;
-    done.map_err(|late| ReconcileError::behind(node, late))
+    done.map_err(|Late { after, last }| {
+        let last = chain(&last);
+        ReconcileError::behind(node, Late { after, last })
+    })
 }
 
 /// Where a member's data comes from.

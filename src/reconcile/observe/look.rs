@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use regent_clients::kubernetes::is_loopback;
-use regent_infra::node::{Node, NodeError, script_file};
+use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_model::certificate;
-use regent_model::event::chain;
 use regent_model::node_time;
 use regent_model::plan::render::backup::id_for;
 use regent_model::plan::render::balancer::Balancer;
@@ -102,13 +101,24 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
     script + "exit 0\n"
 }
 
-/// Observes a node, or returns why it counts as unreachable.
+/// Why a node counts as unreachable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ObserveError {
+    #[error("the observation script {0}")]
+    Script(CommandFailure),
+    #[error(transparent)]
+    Node(NodeError),
+    #[error("no answer")]
+    NoAnswer,
+}
+
+/// Observes a node.
 pub(crate) async fn at(
     session: &Node,
     node: &NodePlan,
     plan: &Plan,
     timeouts: ObserveTimeouts,
-) -> Result<NodeObservation, String> {
+) -> Result<NodeObservation, ObserveError> {
     let running = session
         .script(script(node, plan, timeouts))
         .deadline(timeouts.node)
@@ -121,11 +131,9 @@ pub(crate) async fn at(
     match answer {
         Some(Ok(text)) => Ok(read(&text, node, Timestamp::now())),
         // The script and its partial output would not help a user.
-        Some(Err(NodeError::Command(error))) => {
-            Err(format!("the observation script {}", error.failure))
-        }
-        Some(Err(error)) => Err(chain(&error)),
-        None => Err("no answer".to_owned()),
+        Some(Err(NodeError::Command(error))) => Err(ObserveError::Script(error.failure)),
+        Some(Err(error)) => Err(ObserveError::Node(error)),
+        None => Err(ObserveError::NoAnswer),
     }
 }
 

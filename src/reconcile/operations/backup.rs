@@ -6,7 +6,7 @@ mod opened;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de};
 
 pub use opened::{BackupError, OpenedBackup};
 
@@ -172,9 +172,9 @@ fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError>
 
 /// Parses the script's last line. The backup keeps its name on this machine, so only the script's own names are
 /// accepted: a compromised node could otherwise overwrite another file.
-fn parse_result(output: &str, cluster: &ClusterName) -> Result<Backup, String> {
+fn parse_result(output: &str, cluster: &ClusterName) -> serde_json::Result<Backup> {
     let last = output.lines().last().unwrap_or_default();
-    let backup: Backup = serde_json::from_str(last).map_err(|error| error.to_string())?;
+    let backup: Backup = serde_json::from_str(last)?;
     let name = backup.path.file_name().unwrap_or_default();
     let own = name.strip_prefix(cluster.as_str());
     let own = own.and_then(|rest| rest.strip_prefix('-')?.strip_suffix(".age"));
@@ -184,7 +184,7 @@ fn parse_result(output: &str, cluster: &ClusterName) -> Result<Backup, String> {
     };
     match own.is_some_and(plain) {
         true => Ok(backup),
-        false => Err(format!("unexpected file name {name:?}")),
+        false => Err(de::Error::custom(format!("unexpected file name {name:?}"))),
     }
 }
 
