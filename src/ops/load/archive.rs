@@ -5,6 +5,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use flate2::read::MultiGzDecoder;
+use regent_model::event::chain;
 use regent_model::file::PARTIAL;
 use regent_model::plan::ImageArchive;
 use regent_store::{at, remove};
@@ -61,7 +62,7 @@ fn save_as(
         _ => unusable(error.to_string()),
     })?;
     let inspected = inspect_image_archive(partial).map_err(at(partial))?;
-    let (sha256, names) = inspected.map_err(unusable)?;
+    let (sha256, names) = inspected.map_err(|error| unusable(chain(&error)))?;
     let source = partial.with_file_name(format!("{sha256}.tar"));
     fs::rename(partial, &source).map_err(at(&source))?;
     Ok(ImageArchive {

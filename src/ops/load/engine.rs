@@ -68,14 +68,13 @@ impl Engine {
         callers.map(engine).collect()
     }
 
-    /// Checks that the engine has an image. The error is the engine's own answer.
-    pub(super) fn find(&self, image: &str) -> Result<(), String> {
+    /// Checks that the engine has an image. If the engine ran, the error is its own answer.
+    pub(super) fn find(&self, image: &str) -> io::Result<()> {
         let mut command = self.command(FIND_TIMEOUT);
-        let output = command.args(["image", "inspect", "--", image]).output();
-        let output = output.map_err(|error| error.to_string())?;
+        let output = command.args(["image", "inspect", "--", image]).output()?;
         match output.status.success() {
             true => Ok(()),
-            false => Err(answer(output.status, &output.stderr)),
+            false => Err(io::Error::other(answer(output.status, &output.stderr))),
         }
     }
 

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::event::chain;
 use regent_model::file::text::open;
 use regent_model::plan::ImageArchive;
 use regent_store::Sha256;
@@ -14,6 +15,25 @@ use super::{ReferencedFileError, ValidationError, unless_errors, unreadable};
 
 /// The size limit of an index, which normally has a few kilobytes.
 const MAX_INDEX: u64 = 1 << 20;
+
+/// Why no pod could use an archive.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::ops) enum ArchiveError {
+    #[error("not a complete tar archive; if it is compressed, unpack it with `gunzip`")]
+    NotTar,
+    #[error(
+        "its images are for {0}, but nodes are amd64; build or pull them with `--platform linux/amd64`"
+    )]
+    OtherArchitectures(String),
+    #[error("the archive has no images: it needs oci-layout and index.json, or manifest.json")]
+    NoImages,
+    #[error("its {0} is damaged")]
+    Damaged(&'static str, #[source] serde_json::Error),
+    #[error("its image is named `{0}`, but pods would look for `{1}`; save it under that name")]
+    Unqualified(String, String),
+    #[error("its images have no name that a pod could use; save them by name and tag")]
+    Unnamed,
+}
 
 /// An image configuration, with its CPU architecture as Go names it.
 #[derive(Deserialize)]
@@ -62,7 +82,7 @@ pub(super) fn read(
                 names,
                 versioned: false,
             }),
-            Err(message) => mistakes.push(ValidationError::of_file(&path, message)),
+            Err(error) => mistakes.push(ValidationError::of_file(&path, chain(&error))),
         }
     }
     unless_errors(found, mistakes)
@@ -71,7 +91,7 @@ pub(super) fn read(
 /// Returns the archive's hash and image names, or the reason why it is unusable.
 pub(in crate::ops) fn inspect(
     path: &Utf8Path,
-) -> io::Result<Result<(Sha256, BTreeSet<String>), String>> {
+) -> io::Result<Result<(Sha256, BTreeSet<String>), ArchiveError>> {
     let sha256 = Sha256::of_all(open(path)?)?;
     let names = contents(path)?.and_then(|contents| {
         contents.runs()?;
@@ -91,13 +111,12 @@ struct Contents {
     architectures: BTreeSet<String>,
 }
 
-fn contents(path: &Utf8Path) -> io::Result<Result<Contents, String>> {
+fn contents(path: &Utf8Path) -> io::Result<Result<Contents, ArchiveError>> {
     let mut tar = tar::Archive::new(BufReader::new(File::open(path)?));
     let mut contents = Contents::default();
     for entry in tar.entries()? {
         let Ok(mut entry) = entry else {
-            let hint = "not a complete tar archive; if it is compressed, unpack it with `gunzip`";
-            return Ok(Err(hint.to_owned()));
+            return Ok(Err(ArchiveError::NotTar));
         };
         let file = entry.path_bytes().into_owned();
         let text = match file.strip_prefix(b"./").unwrap_or(&file) {
@@ -129,41 +148,29 @@ fn architecture(text: &[u8]) -> Option<String> {
 
 impl Contents {
     /// Checks that nodes can run at least one image. Otherwise the import fails, or the pods exit at once.
-    fn runs(&self) -> Result<(), String> {
+    fn runs(&self) -> Result<(), ArchiveError> {
         let all: Vec<_> = self.architectures.iter().map(String::as_str).collect();
         match all.is_empty() || all.iter().any(|one| matches!(*one, "amd64" | "386")) {
             true => Ok(()),
-            false => Err(format!(
-                "its images are for {}, but nodes are amd64; build or pull them with `--platform linux/amd64`",
-                all.join(", ")
-            )),
+            false => Err(ArchiveError::OtherArchitectures(all.join(", "))),
         }
     }
 
     /// The names under which containerd will have the images, or why no pod could use them.
-    fn names(self) -> Result<BTreeSet<String>, String> {
+    fn names(self) -> Result<BTreeSet<String>, ArchiveError> {
         let (file, names) = match (self.layout, self.index, self.saved) {
             (true, Some(text), _) => ("index.json", of_index(&text)),
             (false, _, Some(text)) => ("manifest.json", of_saved(&text)),
-            _ => {
-                let lacks = "the archive has no images: it needs oci-layout and index.json, or manifest.json";
-                return Err(lacks.to_owned());
-            }
+            _ => return Err(ArchiveError::NoImages),
         };
-        let names = names.map_err(|error| format!("its {file} is damaged: {error}"))?;
+        let names = names.map_err(|error| ArchiveError::Damaged(file, error))?;
         // Pods can reference only fully qualified names.
         let usable = names.iter().filter(|&name| full(name) == *name);
         let usable: BTreeSet<_> = usable.cloned().collect();
         match (usable.is_empty(), names.first()) {
             (false, _) => Ok(usable),
-            (true, Some(name)) => Err(format!(
-                "its image is named `{name}`, but pods would look for `{}`; save it under that name",
-                full(name)
-            )),
-            (true, None) => Err(
-                "its images have no name that a pod could use; save them by name and tag"
-                    .to_owned(),
-            ),
+            (true, Some(name)) => Err(ArchiveError::Unqualified(name.clone(), full(name))),
+            (true, None) => Err(ArchiveError::Unnamed),
         }
     }
 }
