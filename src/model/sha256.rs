@@ -83,18 +83,7 @@ impl FromStr for Sha256 {
     }
 }
 
-impl TryFrom<String> for Sha256 {
-    type Error = Sha256Error;
-    fn try_from(text: String) -> Result<Self, Sha256Error> {
-        text.parse()
-    }
-}
-
-impl From<Sha256> for String {
-    fn from(digest: Sha256) -> Self {
-        digest.to_string()
-    }
-}
+crate::string_conversions!(Sha256);
 
 /// Hashes and counts what is written through it to `inner`.
 pub struct Sha256Writer<W> {

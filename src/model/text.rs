@@ -65,6 +65,25 @@ macro_rules! serde_with_parser {
 }
 pub(crate) use serde_with_parser;
 
+/// Implements the conversions from and to `String` with a type's `FromStr` and `Display`.
+#[macro_export]
+macro_rules! string_conversions {
+    ($($type:ident),+) => {$(
+        impl TryFrom<String> for $type {
+            type Error = <Self as std::str::FromStr>::Err;
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$type> for String {
+            fn from(value: $type) -> Self {
+                value.to_string()
+            }
+        }
+    )+};
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

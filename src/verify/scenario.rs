@@ -299,18 +299,7 @@ impl FromStr for Target {
     }
 }
 
-impl TryFrom<String> for Target {
-    type Error = NameError;
-    fn try_from(word: String) -> Result<Self, NameError> {
-        word.parse()
-    }
-}
-
-impl From<Target> for String {
-    fn from(target: Target) -> Self {
-        target.to_string()
-    }
-}
+regent_model::string_conversions!(Target);
 
 #[cfg(test)]
 mod tests {

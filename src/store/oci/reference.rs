@@ -142,23 +142,7 @@ fn is_tag(tag: &str) -> bool {
     tag.len() <= 128 && tag.starts_with(word) && tag.chars().all(|c| word(c) || ".-".contains(c))
 }
 
-macro_rules! as_string {
-    ($($type:ident),+) => {$(
-        impl TryFrom<String> for $type {
-            type Error = OciError;
-            fn try_from(text: String) -> Result<Self, OciError> {
-                text.parse()
-            }
-        }
-
-        impl From<$type> for String {
-            fn from(value: $type) -> Self {
-                value.to_string()
-            }
-        }
-    )+};
-}
-as_string!(Digest, Reference);
+regent_model::string_conversions!(Digest, Reference);
 
 #[cfg(test)]
 mod tests {

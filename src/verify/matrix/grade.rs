@@ -153,18 +153,7 @@ impl FromStr for Grade {
     }
 }
 
-impl TryFrom<String> for Grade {
-    type Error = String;
-    fn try_from(word: String) -> Result<Self, String> {
-        word.parse()
-    }
-}
-
-impl From<Grade> for String {
-    fn from(grade: Grade) -> Self {
-        grade.to_string()
-    }
-}
+regent_model::string_conversions!(Grade);
 
 #[cfg(test)]
 mod tests;
