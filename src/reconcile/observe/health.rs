@@ -126,19 +126,23 @@ pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
         None => Some("unknown, because the API does not answer".to_owned()),
     };
     // These checks confirm the API's state on each node. They fail for a silent node, which may only be slow.
-    let contacted = observed.nodes.keys();
-    let silent = contacted.filter(|name| observed.guest(name).is_none());
-    let silent = listed("could not check", silent);
-    let on_nodes = |check: ApiCheck| join_problems([silent.clone(), Some(with_api(check)?)]);
+    let on = |nodes: &[&NodePlan], check: ApiCheck| {
+        let is_silent =
+            |name: &&NodeName| matches!(observed.nodes.get(*name), Some(Inside::Silent(_)));
+        let silent = names(nodes.iter().copied()).filter(is_silent);
+        join_problems([listed("could not check", silent), Some(with_api(check)?)])
+    };
+    let control_plane = Vec::from_iter(plan.control_plane());
+    let joined = Vec::from_iter(plan.nodes.iter().filter(|node| node.joins()));
     let named = [
         (CheckKind::Domains, domains(plan, observed)),
         (CheckKind::LoadBalancer, balancer(plan, observed)),
         (CheckKind::Etcd, etcd::members(plan, observed)),
         (CheckKind::Api, ready(observed)),
-        (CheckKind::Controllers, on_nodes(controllers)),
-        (CheckKind::Nodes, on_nodes(nodes)),
-        (CheckKind::Dns, on_nodes(dns)),
-        (CheckKind::KubeProxy, on_nodes(proxies)),
+        (CheckKind::Controllers, on(&control_plane, controllers)),
+        (CheckKind::Nodes, on(&joined, nodes)),
+        (CheckKind::Dns, on(&joined, dns)),
+        (CheckKind::KubeProxy, on(&joined, proxies)),
         (CheckKind::Certificates, certificates(plan, observed)),
         (CheckKind::Addons, super::addons::problem(plan, observed)),
     ];

@@ -5,7 +5,7 @@ use regent_clients::kubernetes::{Lease, PodStatus, Rollout};
 use regent_model::fixture::planned;
 
 use super::*;
-use crate::fixture::{api, guest, strings};
+use crate::fixture::{api, assert_contains, guest, strings};
 use crate::planner;
 
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
@@ -281,6 +281,18 @@ fn unreachable_components_are_named() {
     );
     cluster.1.api = Api::Silent("connection refused".to_owned());
     assert!(missing(&cluster).contains(&"API: connection refused".to_owned()));
+}
+
+#[test]
+fn a_check_names_only_the_silent_nodes_that_it_concerns() {
+    let mut cluster = healthy();
+    for name in ["lb1", "m3", "w1"] {
+        let silent = Inside::Silent("no answer within 4s".to_owned());
+        cluster.1.nodes.insert(name.parse().unwrap(), silent);
+    }
+    let missing = missing(&cluster).join("\n");
+    assert_contains(&missing, "controllers: could not check: m3;");
+    assert_contains(&missing, "nodes: could not check: m3, w1;");
 }
 
 /// A firewall between them allows all Kubernetes ports, but not VRRP.
