@@ -19,7 +19,9 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
         let name = &node.name;
         let Some(guest) = observed.guest(name) else {
             let what = format!("{name} does not answer, so its disk was not checked");
-            return Some(doubtful(what, fix(node, &next)));
+            let remedy = fix(node, &next);
+            let remedy = format!("check again, since it may only be slow; otherwise {remedy}");
+            return Some(doubtful(what, remedy));
         };
         let mut lacking = whole(node);
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
@@ -68,7 +70,8 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::fixture::guest;
+    use crate::fixture::{assert_contains, guest};
+    use crate::observe::state::Inside;
     use crate::planner::after_up;
 
     #[test]
@@ -85,5 +88,15 @@ mod tests {
          one";
         let lacking = missing(what, "run `regent up` (step `restore`)");
         assert_eq!(examine_disks(&plan, &observed), [finding(SUBJECT, lacking)]);
+    }
+
+    #[test]
+    fn a_silent_node_may_only_be_slow() {
+        let plan = planned(|_| {});
+        let mut observed = after_up(&plan);
+        let silent = Inside::Silent("no answer within 4s".to_owned());
+        observed.nodes.insert("w1".parse().unwrap(), silent);
+        let findings = format!("{:?}", examine_disks(&plan, &observed));
+        assert_contains(&findings, "check again, since it may only be slow");
     }
 }
