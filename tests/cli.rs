@@ -338,6 +338,30 @@ fn completions_and_schema_need_no_file() {
     assert!(schema["properties"]["controlPlane"].is_object());
 }
 
+#[test]
+fn a_void_verdict_says_what_to_do_next() {
+    let scratch = scratch();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/released/evidence.tar.gz"
+    );
+    let archive = flate2::read::GzDecoder::new(fs::File::open(archive).unwrap());
+    tar::Archive::new(archive).unpack(scratch.path()).unwrap();
+    let judge = || regent(scratch.path(), &["verify", "--judge", "."]);
+    assert!(!stdout(&judge()).contains("hint:"));
+
+    let file = scratch.path().join("run.json");
+    let mut run: serde_json::Value = fs::read_to_string(&file).unwrap().parse().unwrap();
+    run["run"]["phases"]["fault_us"] = serde_json::Value::Null;
+    fs::write(file, run.to_string()).unwrap();
+    let void = judge();
+    let text = stdout(&void);
+    assert!(
+        text.starts_with("VOID ") && text.contains("run it again"),
+        "{text}"
+    );
+}
+
 /// For example, the parent directory of all runs.
 #[test]
 fn a_directory_without_a_run_is_not_judged() {

@@ -212,6 +212,9 @@ fn show_verdict(
     if let Some(directory) = directory {
         text += &format!("\n  report: {directory}/report.html\n");
     }
+    if verdict.verdict == Ruling::Void {
+        text += "  hint: a void run proves nothing; remove the cause, and run it again\n";
+    }
     text += &last_line;
     context.print(&text, verdict)?;
     Ok(Outcome::of(verdict.verdict == Ruling::Pass))
