@@ -1,7 +1,7 @@
 //! The set-up that the store's tests share.
 
 use std::sync::{Arc, Mutex};
-use std::{fmt, fs, io};
+use std::{fs, io};
 
 use camino::Utf8Path;
 use regent_model::config::{Driver, KubernetesVersion};
@@ -44,16 +44,12 @@ impl Messages {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Fake")]
 struct Fake<F> {
     lane: Lane,
     inputs: Vec<Arc<Derivation>>,
     make: F,
-}
-
-impl<F> fmt::Debug for Fake<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Fake")
-    }
 }
 
 impl<F: Fn(&Utf8Path) -> io::Result<()> + Send + Sync> Builder for Fake<F> {

@@ -311,15 +311,8 @@ pub fn compared_with_checks(
         _ => "worse than the baseline:\n".to_owned(),
     };
     for one in worse {
-        let shown = |ms: Option<f64>| ms.map_or(one.figure.endless().to_owned(), seconds);
-        let _ = writeln!(
-            text,
-            "  {}: {} → {} (medians; by chance once in {:.0} comparisons)",
-            one.figure.title(),
-            shown(one.before_ms),
-            shown(one.now_ms),
-            1.0 / one.chance,
-        );
+        let (title, endless) = (one.figure.title(), one.figure.endless());
+        text += &regression_line(title, [one.before_ms, one.now_ms], endless, one.chance);
     }
     text.push_str(&checks::describe(worse_checks));
     let more = 100.0 * (slower - 1.0);
@@ -330,6 +323,13 @@ pub fn compared_with_checks(
         );
     }
     text
+}
+
+/// Formats one regression. `endless` stands for a median that did not end.
+fn regression_line(title: &str, medians: [Option<f64>; 2], endless: &str, chance: f64) -> String {
+    let [before, now] = medians.map(|ms| ms.map_or(endless.to_owned(), seconds));
+    let once_in = 1.0 / chance;
+    format!("  {title}: {before} → {now} (medians; by chance once in {once_in:.0} comparisons)\n")
 }
 
 /// Maps a measurement that did not end to infinity.

@@ -211,12 +211,8 @@ pub(super) fn write_file(
 /// Removes a file that an earlier run may have left in the directory.
 fn remove_file(directory: &Utf8Path, name: &str) -> Result<(), EvidenceError> {
     let path = directory.join(name);
-    match std::fs::remove_file(&path) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => {
-            Err(EvidenceError::Write { path, source })
-        }
-        _ => Ok(()),
-    }
+    let removed = file::ignore_missing(std::fs::remove_file(&path));
+    removed.map_err(|source| EvidenceError::Write { path, source })
 }
 
 fn read_file(path: &Utf8Path) -> Result<String, EvidenceError> {

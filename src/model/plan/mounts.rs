@@ -1,7 +1,5 @@
 //! The directories of the host that a node sees.
 
-use std::fmt;
-
 use camino::Utf8PathBuf;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +7,8 @@ use super::{NodePlan, NodeRole};
 use crate::config::MountSpec;
 
 /// A directory of the host on one node. Displays as `HOST-PATH:NODE-PATH[:ro]`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{host_path}:{node_path}{}", if self.read_only { ":ro" } else { "" })]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Mount {
     /// The directory on the host. It is absolute in a plan that was read from a file.
@@ -19,13 +18,6 @@ pub struct Mount {
     /// Whether the node can only read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-}
-
-impl fmt::Display for Mount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mode = if self.read_only { ":ro" } else { "" };
-        write!(f, "{}:{}{mode}", self.host_path, self.node_path)
-    }
 }
 
 /// Returns the mounts of a control-plane node or worker, sorted by their paths on the node.

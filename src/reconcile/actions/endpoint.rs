@@ -1,7 +1,6 @@
 //! The actions that move a cluster to another control plane endpoint.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 
 use camino::Utf8DirEntry;
@@ -80,12 +79,8 @@ pub(crate) fn saved(site: &Site) -> BTreeSet<NodeName> {
 /// Deletes what [`save`] wrote, once the cluster is back at its old endpoint.
 pub(crate) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
     let path = site.lab.paths().saved();
-    match std::fs::remove_dir_all(&path) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => {
-            Err(ReconcileError::File { path, source })
-        }
-        _ => Ok(()),
-    }
+    let removed = file::ignore_missing(std::fs::remove_dir_all(&path));
+    removed.map_err(|source| ReconcileError::File { path, source })
 }
 
 /// Reissues the API server's certificate with every planned name. The new files are moved over the old ones, so the

@@ -30,6 +30,8 @@ const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A client for any number of registries. Every method blocks, and may be called from any thread.
+#[derive(derive_more::Debug)]
+#[debug("Client({registries:?})")]
 pub struct Client {
     registries: Registries,
     /// The timeout for connecting, and for the first answer of a host.
@@ -351,12 +353,6 @@ impl Drop for Client {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-impl std::fmt::Debug for Client {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Client").field(&self.registries).finish()
     }
 }
 

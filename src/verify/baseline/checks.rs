@@ -2,16 +2,14 @@
 //! a check does not hide a regression of the cluster.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use regent_model::config::MAX_CHECK_NAME;
 use regent_model::text::printable;
 use serde::Serialize;
 
-use super::{Baseline, FALSE_ALARMS, chance, lengths, median};
+use super::{Baseline, FALSE_ALARMS, chance, lengths, median, regression_line};
 use crate::budget::ENDLESS;
 use crate::checks::text::figure_name;
-use crate::summary::seconds;
 use crate::verdict::Verdict;
 
 /// Each check's outage in every run, in milliseconds; null if it did not end.
@@ -80,15 +78,8 @@ impl Baseline {
 pub(super) fn describe(worse: &[CheckRegression]) -> String {
     let mut text = String::new();
     for one in worse {
-        let shown = |ms: Option<f64>| ms.map_or(ENDLESS.to_owned(), seconds);
-        let _ = writeln!(
-            text,
-            "  {}: {} → {} (medians; by chance once in {:.0} comparisons)",
-            figure_name(&one.check),
-            shown(one.before_ms),
-            shown(one.now_ms),
-            1.0 / one.chance,
-        );
+        let title = figure_name(&one.check);
+        text += &regression_line(&title, [one.before_ms, one.now_ms], ENDLESS, one.chance);
     }
     text
 }

@@ -300,8 +300,7 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::process::{Command, Stdio};
 
-    use regent_model::config::ClusterSpec;
-    use regent_model::plan::derive::{self, ReferencedFiles};
+    use regent_model::fixture::planned;
 
     use super::*;
 
@@ -360,11 +359,7 @@ mod tests {
 
     #[test]
     fn a_client_asks_what_its_cluster_has() {
-        let plan = derive::plan(
-            &ClusterSpec::new("demo".parse().unwrap()),
-            regent_model::config::Driver::Lxc,
-            ReferencedFiles::default(),
-        );
+        let plan = planned(|_| {});
         let clients = clients(&plan, Ipv4Addr::new(10, 96, 7, 7), Load::default());
         let arguments = &clients["spec"]["template"]["spec"]["containers"][0]["args"];
         assert_eq!(arguments[0], "-dns=10.96.0.10:53");

@@ -220,6 +220,11 @@ fn archive(mut members: Vec<(&str, Vec<u8>)>) -> std::io::Result<Vec<u8>> {
     let sum = |(name, content): &(&str, Vec<u8>)| format!("{}  {name}\n", Sha256::of(content));
     let sums: String = members.iter().map(sum).collect();
     members.push((SUMS, sums.into_bytes()));
+    tar_of(members)
+}
+
+/// A tar file whose members only root can read.
+pub(super) fn tar_of(members: Vec<(&str, Vec<u8>)>) -> std::io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for (name, content) in members {
         let mut header = tar::Header::new_gnu();

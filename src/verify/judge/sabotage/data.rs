@@ -110,6 +110,15 @@ fn a_rollback_is_found_behind_the_caches() {
     });
 }
 
+fn stored_unacknowledged(history: &crate::History) -> String {
+    let stored = history.stored.as_ref().unwrap();
+    let open = history.writes.iter().find(|write| {
+        matches!(write.fate, Fate::Indeterminate(_))
+            && stored.iter().any(|stored| stored.name == write.name)
+    });
+    open.unwrap().name.clone()
+}
+
 /// WATCH
 #[test]
 fn a_watch_must_deliver_each_write_once_and_in_order() {
@@ -119,27 +128,17 @@ fn a_watch_must_deliver_each_write_once_and_in_order() {
         drop(evidence.history.deliveries.remove(200));
     });
     // Event of an unacknowledged write dropped.
-    let reason = "stored writes that the watch never delivered: 1";
     fails_with(reason, |evidence| {
         let history = &mut evidence.history;
-        let stored = history.stored.as_ref().unwrap();
-        let open = history.writes.iter().find(|write| {
-            matches!(write.fate, Fate::Indeterminate(_))
-                && stored.iter().any(|stored| stored.name == write.name)
-        });
-        let name = open.unwrap().name.clone();
+        let name = stored_unacknowledged(history);
         history.deliveries.retain(|delivery| delivery.name != name);
     });
     // An unacknowledged write was delivered, and is gone from etcd.
     let reason = "writes that the watch delivered but that were then lost: 1";
     fails_with(reason, |evidence| {
         let history = &mut evidence.history;
+        let name = stored_unacknowledged(history);
         let stored = history.stored.as_mut().unwrap();
-        let open = history.writes.iter().find(|write| {
-            matches!(write.fate, Fate::Indeterminate(_))
-                && stored.iter().any(|stored| stored.name == write.name)
-        });
-        let name = open.unwrap().name.clone();
         stored.retain(|stored| stored.name != name);
         for kept in &mut history.kept {
             kept.keys.remove(&name);

@@ -3,17 +3,7 @@ use regent_testing::authority::Authority;
 
 use super::*;
 use crate::observe::state::kubeadm::KEYS;
-
-fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (path, content) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(0o600);
-        archive.append_data(&mut header, path, *content).unwrap();
-    }
-    archive.into_inner().unwrap()
-}
+use crate::operations::backup::assembled::tar_of;
 
 /// The keys of a cluster whose Secrets are not encrypted.
 const OWN: &[&str] = KEYS.split_last().unwrap().1;
@@ -32,11 +22,11 @@ fn backup_of(
     spoil: impl FnOnce(&mut Files),
 ) -> Vec<u8> {
     let paths: Vec<_> = keys.iter().map(|key| format!("kubernetes/{key}")).collect();
-    let keys: Vec<_> = paths.iter().map(|path| (path.as_str(), content)).collect();
+    let keys = paths.iter().map(|path| (path.as_str(), content.to_vec()));
     let mut files = vec![
         (ABOUT, about.as_bytes().to_vec()),
         (SNAPSHOT, b"snapshot".to_vec()),
-        (FILES_OF_KUBEADM, archive(&keys)),
+        (FILES_OF_KUBEADM, tar_of(keys.collect()).unwrap()),
     ];
     let sums = files
         .iter()
@@ -44,11 +34,7 @@ fn backup_of(
     let sums: String = sums.collect();
     files.push((SUMS, sums.into_bytes()));
     spoil(&mut files);
-    let files: Vec<_> = files
-        .iter()
-        .map(|(name, content)| (*name, content.as_slice()))
-        .collect();
-    archive(&files)
+    tar_of(files).unwrap()
 }
 
 fn about(cluster: &str, kubernetes: &str) -> String {
