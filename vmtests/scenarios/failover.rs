@@ -9,7 +9,8 @@ use crate::harness::verdicts::has;
 /// Cuts the power of the etcd leader's node while clients read, write and watch. New leaders are elected, the load
 /// balancer drops the dead API server, and no acknowledged write is lost. Only the controller on that server suffers.
 pub fn failover_of_the_etcd_leader(lab: &Lab) -> Result {
-    let verdict: Verdict = serde_json::from_value(lab.passes("verify")?)?;
+    // On a fast host, a run with the default hold ends before client-go gives up its connection.
+    let verdict: Verdict = serde_json::from_value(lab.passes("verify --hold 40")?)?;
     let report = verdict.client_go.as_ref().ok_or("no client-go report")?;
     let check = |holds: bool, what: &str| expect(holds, format!("{what} in {report:#?}"));
     let split = |all: &[ClientGoFigure]| -> (Vec<_>, Vec<_>) {
