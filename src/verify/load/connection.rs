@@ -6,7 +6,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, HOST, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -53,6 +53,15 @@ pub struct Answer {
     pub status: StatusCode,
     /// The complete body.
     pub body: Bytes,
+}
+
+impl Answer {
+    /// The checks that a response of `/readyz` lists as failed.
+    pub(crate) fn failed_checks(&self) -> Vec<&str> {
+        let lines = str::from_utf8(&self.body).unwrap_or_default().lines();
+        let failed = lines.filter_map(|line| line.strip_prefix("[-]")?.split(' ').next());
+        failed.collect()
+    }
 }
 
 /// Why a request got no response.
@@ -132,14 +141,17 @@ impl Connection {
 
     /// Like [`Self::exchange`], but the response of a server that is shutting down is [`Failure::Declined`].
     pub(crate) async fn offer(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, Failure> {
-        let uri = request.uri().clone();
         let response = self.send(request).await?;
-        match shutdown_delay(uri.path(), &response) {
-            Some(delay) => Err(Failure::Declined(
-                Outcome::Status(response.status().as_u16()),
-                delay,
-            )),
-            None => read(response).await,
+        let outcome = Outcome::Status(response.status().as_u16());
+        if let Some(delay) = shutdown_delay(&response) {
+            return Err(Failure::Declined(outcome, delay));
+        }
+        // `/readyz` is never deferred. Its checks of etcd fail once the server has finished its other requests.
+        let answer = read(response).await?;
+        let failed = answer.failed_checks();
+        match failed.len() > 1 && failed.contains(&"shutdown") {
+            true => Err(Failure::Declined(outcome, Duration::ZERO)),
+            false => Ok(answer),
         }
     }
 }
@@ -154,20 +166,12 @@ async fn read(response: Response<Incoming>) -> Result<Answer, Failure> {
     Ok(Answer { status, body })
 }
 
-/// Returns the delay that an API server asks for while it shuts down (`WithWaitGroup` in `k8s.io/apiserver`). That filter
-/// lets `/readyz` through, which then fails and closes its connection. None for any other response.
-fn shutdown_delay<B>(path: &str, response: &Response<B>) -> Option<Duration> {
-    let header = |name| response.headers().get(name)?.to_str().ok();
-    match response.status() {
-        StatusCode::SERVICE_UNAVAILABLE => {
-            let seconds: u8 = header(RETRY_AFTER)?.parse().ok()?;
-            Some(Duration::from_secs(seconds.into()))
-        }
-        StatusCode::INTERNAL_SERVER_ERROR if path == "/readyz" => {
-            (header(CONNECTION)? == "close").then_some(Duration::ZERO)
-        }
-        _ => None,
-    }
+/// Returns the delay that an API server asks for while it shuts down (`WithWaitGroup` in `k8s.io/apiserver`).
+fn shutdown_delay<B>(response: &Response<B>) -> Option<Duration> {
+    let delay = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    let seconds: u8 = delay.parse().ok()?;
+    (response.status() == StatusCode::SERVICE_UNAVAILABLE)
+        .then(|| Duration::from_secs(seconds.into()))
 }
 
 impl Failure {
@@ -238,25 +242,22 @@ pub async fn send(
 
 #[cfg(test)]
 mod tests {
+    use hyper::header::CONNECTION;
+
     use super::*;
 
     #[test]
     fn only_the_answers_of_a_stopping_server_lead_to_a_resend() {
-        for (path, status, header, value, seconds) in [
-            ("/api", 503, RETRY_AFTER, "1", Some(1)),
-            ("/api", 503, RETRY_AFTER, "soon", None),
-            ("/api", 503, CONNECTION, "close", None),
-            ("/api", 429, RETRY_AFTER, "1", None),
-            ("/api", 500, CONNECTION, "close", None),
-            ("/readyz", 500, CONNECTION, "close", Some(0)),
-            ("/readyz", 500, CONNECTION, "keep-alive", None),
+        for (status, header, value, seconds) in [
+            (503, RETRY_AFTER, "1", Some(1)),
+            (503, RETRY_AFTER, "soon", None),
+            (503, CONNECTION, "close", None),
+            (429, RETRY_AFTER, "1", None),
+            (500, CONNECTION, "close", None),
         ] {
             let response = Response::builder().status(status).header(header, value);
-            assert_eq!(
-                shutdown_delay(path, &response.body(()).unwrap()),
-                seconds.map(Duration::from_secs),
-                "{path} {status} {value}"
-            );
+            let delay = shutdown_delay(&response.body(()).unwrap());
+            assert_eq!(delay, seconds.map(Duration::from_secs), "{status} {value}");
         }
     }
 }

@@ -11,10 +11,6 @@ use crate::endpoint::Endpoint;
 use crate::pool::{Pool, Shown, on_new_connection};
 use crate::sample::Outcome;
 
-/// The path that clients request on a persistent connection. An API server that is shutting down fails `/readyz` to
-/// turn load balancers away, but still serves existing connections, so the `shutdown` check is excluded.
-const SERVES: &str = "/readyz?exclude=shutdown";
-
 /// The state of the clients, owned by the probes' thread.
 pub(crate) struct Clients {
     pub(crate) endpoint: Endpoint,
@@ -106,9 +102,12 @@ impl Clients {
     /// single connection each request would wait for all earlier ones, and one slow response would spoil a second of
     /// samples.
     pub(crate) async fn reused_connection(&self, shown: &Shown) -> Outcome {
-        let ready = || request(Method::GET, SERVES, Vec::new());
-        let answer = self.reused.ask(&self.endpoint, ready, shown).await;
-        verdict(answer, 200)
+        let ready = || request(Method::GET, "/readyz", Vec::new());
+        match self.reused.ask(&self.endpoint, ready, shown).await {
+            // A server that is shutting down fails this check to turn load balancers away, but still serves.
+            Ok(answer) if answer.failed_checks() == ["shutdown"] => Outcome::Good,
+            answer => verdict(answer, 200),
+        }
     }
 
     /// Reads the newest acknowledged write. The request has no resource version, so the API server does a linearizable

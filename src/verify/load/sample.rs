@@ -16,7 +16,7 @@ pub const SLOW: Duration = Duration::from_secs(1);
 pub enum Probe {
     /// A new TCP connection and a full TLS handshake, then `GET /readyz`.
     NewConnection,
-    /// `GET /readyz` on a persistent connection, without the API server's `shutdown` check.
+    /// `GET /readyz` on a persistent connection. The API server's `shutdown` check may fail.
     ReusedConnection,
     /// A linearizable `GET` of the newest acknowledged write.
     Read,

@@ -47,6 +47,8 @@ pub(crate) enum Mode {
     Defers,
     /// Shuts down: closes earlier connections in order when they are next used, perhaps after it has stored a write.
     HangsUp { stores: bool },
+    /// Fails `/readyz` with this text on earlier connections.
+    NotReady(&'static str),
     /// An admission policy denies `ConfigMaps` and pods without an `owner` label.
     RequiresOwner,
 }
@@ -214,6 +216,9 @@ async fn answer(
             }
             return Err("shutting down");
         }
+        Mode::NotReady(checks) if uri.path() == "/readyz" && connection < early(&store) => {
+            reply(500, checks)
+        }
         Mode::Status(code) => status(code),
         Mode::RequiresOwner if lacks_owner(&sent) => {
             reply(422, json!({"kind": "Status", "message": DENIED}))
@@ -372,7 +377,7 @@ fn status(code: u16) -> Response<Body> {
     reply(code, json!({}))
 }
 
-fn reply(code: u16, value: Value) -> Response<Body> {
+fn reply(code: u16, value: impl ToString) -> Response<Body> {
     let mut response = Response::new(Full::new(Bytes::from(value.to_string())).boxed());
     *response.status_mut() = code.try_into().unwrap();
     response

@@ -38,3 +38,16 @@ async fn a_request_on_a_broken_connection_is_not_sent_again() {
     let recording = record(Mode::TakesOver).await;
     assert!(outcomes(&recording, Probe::Read).contains(&Outcome::Closed));
 }
+
+#[tokio::test]
+async fn a_failed_readiness_check_counts_unless_the_server_is_shutting_down() {
+    for (checks, counts) in [
+        ("[+]etcd ok\n[-]shutdown failed: reason withheld", false),
+        ("[-]etcd failed: reason withheld\n[-]shutdown failed", false),
+        ("[-]etcd failed: reason withheld\n[+]shutdown ok", true),
+    ] {
+        let recording = record(Mode::NotReady(checks)).await;
+        let outcomes = outcomes(&recording, Probe::ReusedConnection);
+        assert_eq!(outcomes != [Outcome::Good], counts, "{checks}");
+    }
+}
