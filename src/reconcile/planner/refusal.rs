@@ -89,7 +89,8 @@ type Names<'a> = &'a [&'a str];
 ///
 /// `evidence` says why regent knows that a cluster existed. `alternatives` comes from [`super::lost::alternatives`], and
 /// `command` from [`super::lost::give_up_command`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, derive_more::Display)]
+#[display("{}", Refusal::from(*self))]
 pub(super) enum RefusalKind<'a> {
     // Adopted nodes.
     AdoptedNodeNeedsReset {
@@ -218,11 +219,5 @@ impl RefusalKind<'_> {
 impl From<RefusalKind<'_>> for Refusal {
     fn from(kind: RefusalKind<'_>) -> Self {
         Self::new(kind.node(), kind.problem(), kind.fix())
-    }
-}
-
-impl fmt::Display for RefusalKind<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Refusal::from(*self).fmt(f)
     }
 }

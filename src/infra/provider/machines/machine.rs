@@ -27,7 +27,7 @@ pub(super) const SCRIPT: &str = concat!(os::script!(), include_str!("node.sh"));
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// An existing server.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub(in crate::provider) struct Machine {
     login: Login,
     /// The kind of the server's node.
@@ -36,6 +36,7 @@ pub(in crate::provider) struct Machine {
     pub(super) owner: String,
     /// Whether the adopted server has turned out to belong to another cluster.
     pub(super) disowned: AtomicBool,
+    #[debug(skip)]
     shell: Mutex<Shell>,
 }
 
@@ -53,12 +54,6 @@ enum Shell {
     },
     /// The time and the message of a failed login.
     Unreached(Instant, String),
-}
-
-impl std::fmt::Debug for Shell {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Shell")
-    }
 }
 
 /// A node's status, as its server reports it.
