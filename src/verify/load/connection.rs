@@ -58,6 +58,9 @@ pub struct Answer {
 impl Answer {
     /// The checks that a response of `/readyz` lists as failed.
     pub(crate) fn failed_checks(&self) -> Vec<&str> {
+        if self.status != StatusCode::INTERNAL_SERVER_ERROR {
+            return Vec::new();
+        }
         let lines = str::from_utf8(&self.body).unwrap_or_default().lines();
         let failed = lines.filter_map(|line| line.strip_prefix("[-]")?.split(' ').next());
         failed.collect()
