@@ -1,6 +1,7 @@
 # A sealed lab with the default nodes, with two checks of the application. See docs/guides/test-your-application.md.
 apiVersion: regent/v1
 name: shop
+hypervisor: {driver: lxc}
 checks:
 - name: redis
   tcp: redis.default:6379
