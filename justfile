@@ -23,7 +23,8 @@ binary:
 
 # Install regent with its completions and man pages (root, unless PREFIX is yours)
 install PREFIX="/usr/local": binary
-    .packaging/install {{ quote(binary) }} {{ quote(PREFIX) }}
+    @.packaging/install {{ quote(binary) }} {{ quote(PREFIX) }}
+    @echo installed {{ quote(PREFIX / "bin/regent") }}
 
 # Remove what `install` installed; labs and the store stay
 uninstall PREFIX="/usr/local":
