@@ -6,6 +6,14 @@ use crate::config::{ClusterSpec, Driver, Endpoint, MachineSpec, PodNetwork, Tuni
 use crate::plan::derive::{self, ReferencedFiles};
 use crate::plan::{EtcdClient, Plan};
 
+/// Returns the default spec with these numbers of nodes.
+pub fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
+    let mut spec = ClusterSpec::new("demo".parse().unwrap());
+    spec.control_plane.count = control_plane;
+    spec.workers.count = workers;
+    spec
+}
+
 /// Returns the default plan with one change.
 pub fn planned(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());

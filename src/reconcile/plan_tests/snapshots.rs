@@ -1,18 +1,12 @@
 //! The snapshots of whole plans: their summary, their steps and every generated file.
 
 use regent_model::config::*;
+use regent_model::fixture::spec;
 use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::render::files;
 use regent_model::plan::*;
 
 use crate::fixture::assert_contains;
-
-fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
-    let mut spec = ClusterSpec::new("demo".parse().unwrap());
-    spec.control_plane.count = control_plane;
-    spec.workers.count = workers;
-    spec
-}
 
 fn plan(spec: &ClusterSpec) -> Plan {
     derive::plan(spec, Driver::Lxc, ReferencedFiles::default())

@@ -169,15 +169,15 @@ pub(super) fn descriptor(file: &File) -> String {
 
 #[cfg(test)]
 mod tests {
-    use regent_model::config::{ClusterSpec, Driver};
+    use regent_model::config::Driver;
+    use regent_model::fixture::spec;
     use regent_model::plan::derive::{self, ReferencedFiles};
 
     use super::*;
 
     #[test]
     fn a_node_is_reached_where_it_listens() {
-        let mut spec = ClusterSpec::new("demo".parse().unwrap());
-        (spec.control_plane.count, spec.workers.count) = (1, 1);
+        let mut spec = spec(1, 1);
         let plan = derive::plan(&spec, Driver::Qemu, ReferencedFiles::default());
         let found = |plans: &[&Plan]| -> Vec<String> {
             let all = reachable(plans.iter().copied());

@@ -4,16 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::*;
-use crate::fixture::planned;
+use crate::fixture::{planned, spec};
 use crate::plan::*;
 use crate::testing::{load_file, plan_of};
-
-fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
-    let mut spec = ClusterSpec::new("demo".parse().unwrap());
-    spec.control_plane.count = control_plane;
-    spec.workers.count = workers;
-    spec
-}
 
 /// The warning must not advise `count` in a file that lists servers, where that is refused.
 #[test]

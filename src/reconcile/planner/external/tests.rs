@@ -1,5 +1,6 @@
 use jiff::{SignedDuration, Timestamp};
-use regent_model::config::{ClusterSpec, Driver};
+use regent_model::config::Driver;
+use regent_model::fixture::{etcd_client, spec};
 use regent_model::plan::derive;
 
 use crate::observe::state::ObservedState;
@@ -44,14 +45,9 @@ fn lost_nodes_are_recreated_unless_the_keys_are_lost() {
 #[test]
 fn an_existing_etcd_is_only_observed() {
     let plan = |certificate: &str| {
-        let mut spec = ClusterSpec::new("demo".parse().unwrap());
-        (spec.control_plane.count, spec.workers.count) = (2, 0);
+        let mut spec = spec(2, 0);
         spec.etcd.external.endpoints = vec!["https://192.0.2.7:2379".parse().unwrap()];
-        derive::plan(
-            &spec,
-            Driver::Lxc,
-            regent_model::fixture::etcd_client(certificate),
-        )
+        derive::plan(&spec, Driver::Lxc, etcd_client(certificate))
     };
     let mut observed = healthy(&plan("1"));
     let renewed = ["renew certificates m1", "renew certificates m2"];
