@@ -128,6 +128,7 @@ pub fn new_clusters() -> Vec<Journey> {
     vec![
         journey! { "lifetime", 6 minutes, Sequential,
             Fixture(lifetime::two_servers_become_host_nodes, HostNodes, Debian, Downloads),
+            Ci(lifetime::a_dry_run_does_not_start_a_slow_server),
             Ci(lifetime::host_nodes_get_new_settings_in_place),
             Ci(lifetime::host_nodes_are_upgraded, UpgradeInPlace),
             Long(lifetime::a_flag_that_breaks_the_api_server_is_taken_back),

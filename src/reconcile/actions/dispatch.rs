@@ -60,6 +60,16 @@ pub(crate) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
     observe(site, kubernetes.as_ref(), timeouts).await
 }
 
+/// Like [`look`], but asks again if a node is silent. `up` waits for a slow node, so a preview must not take it for dead.
+pub(crate) async fn look_for_preview(site: &Site) -> Result<ObservedState, ReconcileError> {
+    let observed = look(site).await?;
+    let mut nodes = site.plan.nodes.iter();
+    match nodes.all(|node| observed.guest(&node.name).is_some()) {
+        true => Ok(observed),
+        false => look(site).await,
+    }
+}
+
 /// Lets a check pass that could not reach the API. Only for steps that delete no data themselves.
 fn unless_api_is_down(checked: Result<(), ReconcileError>) -> Result<(), ReconcileError> {
     match checked {

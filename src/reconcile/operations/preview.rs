@@ -124,7 +124,7 @@ pub async fn preview(
     let recorded = recorded(site)?;
     let observed = ObservedState {
         run,
-        ..dispatch::look(site).await?
+        ..dispatch::look_for_preview(site).await?
     };
     let mut preview = Preview::from(wanted, recorded.as_ref(), &observed);
     if let Some(now) = &recorded {

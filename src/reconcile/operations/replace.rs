@@ -68,7 +68,7 @@ pub async fn preview_replace(
 ) -> Result<Preview, ReconcileError> {
     check_replaceable(site, image, std::slice::from_ref(node))?;
     refuse_unrecorded_nodes(site).await?;
-    let observed = dispatch::look(site).await?;
+    let observed = dispatch::look_for_preview(site).await?;
     let mut preview = Preview::of_replacement(&site.plan, node, observed);
     let report = Box::pin(preflight::check(site, &request(site, node))).await?;
     preview.refusals.extend(report.conclude(site));

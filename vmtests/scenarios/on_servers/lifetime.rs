@@ -64,6 +64,20 @@ fn has_its_settings(servers: &Servers) -> Result {
     )
 }
 
+/// The worker's first answer comes after regent's timeout, as on a busy server.
+pub fn a_dry_run_does_not_start_a_slow_server(servers: &Servers) -> Result {
+    const SLOW_ONCE: &str = r#"cat >/usr/local/bin/date <<'END'
+#!/bin/sh
+if [ "$1" = +now=%s.%N ]; then rm "$0"; sleep 6; fi
+exec /usr/bin/date "$@"
+END
+chmod +x /usr/local/bin/date"#;
+    servers.on(2, SLOW_ONCE)?;
+    let preview = servers.run("up --dry-run")?;
+    servers.on(2, "test ! -e /usr/local/bin/date")?;
+    contains(preview, "nothing to do")
+}
+
 /// The application does not restart.
 pub fn host_nodes_get_new_settings_in_place(servers: &Servers) -> Result {
     let starts = || servers.on(2, &format!("cat {DATA}/starts"));
