@@ -44,7 +44,7 @@ impl Run<'_> {
         let (rate_hz, busy) = pace::measure(may_grow).await;
         if rate_hz != self.record.load.rate_hz {
             self.site.events.note(format!(
-                "this host's CPUs are {:.0} % busy before the load: each probe sends {rate_hz} requests per second instead of {}",
+                "this host's CPUs are {:.0} % busy before the load; to leave room, each probe sends {rate_hz} requests per second instead of {}",
                 busy * 100.0,
                 self.record.load.rate_hz,
             ));

@@ -15,9 +15,6 @@ const RATES: [(u32, f64); 2] = [(20, 0.1), (10, 0.15)];
 /// The rate on a host that is too busy for any of [`RATES`].
 const SLOWEST: u32 = 5;
 
-/// The factor by which CPU use grows when a control plane goes from one node to three: from 25 % to 55 % under load.
-const GROWTH_FACTOR: f64 = 2.2;
-
 /// Returns the request rate that this host can sustain, and its CPU use without load. `may_grow` says whether a command
 /// may make a control plane of one node highly available.
 pub(super) async fn measure(may_grow: bool) -> (u32, f64) {
@@ -30,9 +27,10 @@ pub async fn lasting_rate_hz() -> u32 {
     measure(false).await.0
 }
 
+/// One idle node does not show what the load will cost on three, or while they join. So growth gets the slowest rate.
 fn rate_hz(busy: f64, may_grow: bool) -> u32 {
-    let expected = if may_grow { busy * GROWTH_FACTOR } else { busy };
-    let rate = RATES.into_iter().find(|(_, most)| expected < *most);
+    let is_allowed = |(_, most): &(u32, f64)| !may_grow && busy < *most;
+    let rate = RATES.into_iter().find(is_allowed);
     rate.map_or(SLOWEST, |(rate, _)| rate)
 }
 
@@ -51,6 +49,6 @@ mod tests {
     #[test]
     fn room_is_left_for_nodes_that_may_come() {
         let rates = [0.04, 0.06, 0.08].map(|busy| rate_hz(busy, true));
-        assert_eq!(rates, [20, 10, 5]);
+        assert_eq!(rates, [5, 5, 5]);
     }
 }
