@@ -207,8 +207,8 @@ impl Bench {
 
     /// Sets the objects that the API lists for a resource, across all namespaces.
     pub(super) fn set_objects(&self, resource: &str, objects: &[Value]) {
-        let name = format!("objects-{resource}");
-        self.truth.write_shared(&name, &objects.into());
+        let mut listed = self.truth.listed.lock().unwrap();
+        listed.insert(resource.to_owned(), objects.to_vec());
     }
 
     /// The identifiers of etcd's members.

@@ -67,15 +67,12 @@ impl Truth {
         if !LISTED.contains(&resource) || is_selected || self.shared("forbidden") {
             return None;
         }
-        let mut objects = match self.read_json(&format!("objects-{resource}")) {
-            Value::Array(objects) => objects,
-            _ => Vec::new(),
-        };
+        let listed = self.listed.lock().unwrap();
+        let mut objects = Vec::from_iter(listed.get(resource).into_iter().flatten());
+        let spec = json!({ "nodeName": self.read_shared("alone"), "containers": [] });
+        let lone = json!({ "metadata": { "name": "alone", "namespace": "default" }, "spec": spec });
         if resource == "pods" && self.shared("alone") {
-            let spec = json!({ "nodeName": self.read_shared("alone"), "containers": [] });
-            objects.push(
-                json!({ "metadata": { "name": "alone", "namespace": "default" }, "spec": spec }),
-            );
+            objects.push(&lone);
         }
         if let Some(node) = parameter("fieldSelector=spec.nodeName%3D") {
             objects.retain(|pod| pod["spec"]["nodeName"] == node);
@@ -89,7 +86,7 @@ impl Truth {
 }
 
 /// The page of a list that a query asks for.
-pub(super) fn page(objects: &[Value], query: &str) -> Value {
+pub(super) fn page(objects: &[impl serde::Serialize], query: &str) -> Value {
     let number = |name| {
         let value = query.split('&').find_map(|it| it.strip_prefix(name));
         value.map(|value: &str| value.parse::<usize>().unwrap())

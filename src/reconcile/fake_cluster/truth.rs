@@ -51,6 +51,8 @@ pub(super) struct Truth {
     unheard: Mutex<BTreeSet<NodeName>>,
     /// The API's patched objects, by path.
     patched: Mutex<BTreeMap<String, Value>>,
+    /// The objects that the API lists, by resource. Parsing a long list for each page could outlast the client's timeout.
+    pub(super) listed: Mutex<BTreeMap<String, Vec<Value>>>,
     /// Nodes whose pod was evicted. Every other node runs one.
     evicted: Mutex<BTreeSet<String>>,
     /// Whether a disruption budget blocks all evictions.
@@ -71,6 +73,7 @@ impl Truth {
             requests: Mutex::default(),
             unheard: Mutex::default(),
             patched: Mutex::default(),
+            listed: Mutex::default(),
             evicted: Mutex::default(),
             forbidden: AtomicBool::default(),
             leads: Mutex::default(),
