@@ -241,6 +241,12 @@ impl Servers {
         done
     }
 
+    /// Gives the cluster that `init --ssh` described its journey's name. Names are unique on a host, which both lanes share.
+    pub fn rename_the_cluster(&self) -> Result {
+        let name = self.workspace.name();
+        self.edit("\nname: servers\n", &format!("\nname: {name}\n"))
+    }
+
     /// Deletes `cluster.yaml` and regent's record, as if regent had never seen the cluster.
     pub fn forget_the_cluster(&self) -> Result {
         self.shell("rm -rf cluster.yaml cluster-patches \"$REGENT_STATE\"/*")

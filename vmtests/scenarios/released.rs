@@ -181,6 +181,7 @@ fn take_over_a_server(servers: &Servers, release: &str) -> Result {
     let released = |line: &str| run_released(servers, release, line);
     servers.forget_the_cluster()?;
     released(&format!("init --ssh {FIRST} --endpoint {ENDPOINT}"))?;
+    servers.rename_the_cluster()?;
     // The rack reaches no mirror.
     let builder = Lab::second(servers.workspace())?;
     builder.put("cluster.yaml", servers.text()?)?;

@@ -71,6 +71,7 @@ pub fn three_servers_belong_to_a_company(workspace: &Workspace) -> Result<Server
             servers.run(&format!(
                 "init --ssh {FIRST} {SECOND} {THIRD} --endpoint {ENDPOINT}"
             ))?;
+            servers.rename_the_cluster()?;
             let archive = Images::new(servers.directory())?.write("example.org/own:1", "1", 0)?;
             servers.edit(
                 "install: host\n",

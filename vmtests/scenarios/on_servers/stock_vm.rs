@@ -25,6 +25,7 @@ pub fn a_stock_vm_becomes_a_worker(servers: &Servers) -> Result {
     servers.run(&format!(
         "init --force --ssh {FIRST} --workers {THIRD} --endpoint {ENDPOINT}"
     ))?;
+    servers.rename_the_cluster()?;
     contains(servers.text()?, "\ninstall: host\n")?;
     servers.run_for_hours("up")?;
     contains(

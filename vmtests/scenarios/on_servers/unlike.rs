@@ -118,6 +118,7 @@ pub fn init_describes_unlike_servers(servers: &Servers) -> Result {
     let refusal = servers.refuses(&init, LACKING, &[])?;
     expect(refusal.matches("Permission denied").count() == 3, refusal)?;
     servers.run(&format!("{init} --key key"))?;
+    servers.rename_the_cluster()?;
     servers.start_jump_host()?;
     contains(
         printed(&servers.output(&format!("doctor --ssh {THIRD} --key key --jump {GATE}"))?),
