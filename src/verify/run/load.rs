@@ -41,11 +41,10 @@ impl Run<'_> {
         }
         let has_command = self.operation.or(self.during).is_some();
         let may_grow = has_command && self.site.plan.control_plane().count() == 1;
-        let (rate_hz, busy) = pace::measure(may_grow).await;
+        let (rate_hz, reason) = pace::choose(may_grow).await;
         if rate_hz != self.record.load.rate_hz {
             self.site.events.note(format!(
-                "this host's CPUs are {:.0} % busy before the load; to leave room, each probe sends {rate_hz} requests per second instead of {}",
-                busy * 100.0,
+                "{reason}; to leave room, each probe sends {rate_hz} requests per second instead of {}",
                 self.record.load.rate_hz,
             ));
             self.record.load.rate_hz = rate_hz;

@@ -15,22 +15,25 @@ const RATES: [(u32, f64); 2] = [(20, 0.1), (10, 0.15)];
 /// The rate on a host that is too busy for any of [`RATES`].
 const SLOWEST: u32 = 5;
 
-/// Returns the request rate that this host can sustain, and its CPU use without load. `may_grow` says whether a command
-/// may make a control plane of one node highly available.
-pub(super) async fn measure(may_grow: bool) -> (u32, f64) {
+/// Returns the request rate that this host can sustain, and what limits it. `may_grow` says whether a command may make a
+/// control plane of one node highly available. That node does not show what the load will cost on three.
+pub(super) async fn choose(may_grow: bool) -> (u32, String) {
+    if may_grow {
+        return (SLOWEST, "the command may add nodes".to_owned());
+    }
     let ((), busy) = busy_during(tokio::time::sleep(CPU_SAMPLE)).await;
-    (rate_hz(busy, may_grow), busy)
+    let percent = busy * 100.0;
+    let reason = format!("this host's CPUs are {percent:.0} % busy before the load");
+    (rate_hz(busy), reason)
 }
 
 /// Returns the request rate for a baseline and every run compared with it.
 pub async fn lasting_rate_hz() -> u32 {
-    measure(false).await.0
+    choose(false).await.0
 }
 
-/// One idle node does not show what the load will cost on three, or while they join. So growth gets the slowest rate.
-fn rate_hz(busy: f64, may_grow: bool) -> u32 {
-    let is_allowed = |(_, most): &(u32, f64)| !may_grow && busy < *most;
-    let rate = RATES.into_iter().find(is_allowed);
+fn rate_hz(busy: f64) -> u32 {
+    let rate = RATES.into_iter().find(|(_, most)| busy < *most);
     rate.map_or(SLOWEST, |(rate, _)| rate)
 }
 
@@ -41,14 +44,13 @@ mod tests {
     /// SLOW-START: a host that was 19 % busy began at 20 per second, and had to lower the rate twice.
     #[test]
     fn a_busy_host_gets_a_lower_rate() {
-        let rates = [0.0, 0.12, 0.19, 1.0].map(|busy| rate_hz(busy, false));
+        let rates = [0.0, 0.12, 0.19, 1.0].map(rate_hz);
         assert_eq!(rates, [20, 10, 5, 5]);
     }
 
     /// A rate of 10 per second that one node sustained caused an 84 s outage once there were three.
-    #[test]
-    fn room_is_left_for_nodes_that_may_come() {
-        let rates = [0.04, 0.06, 0.08].map(|busy| rate_hz(busy, true));
-        assert_eq!(rates, [5, 5, 5]);
+    #[tokio::test]
+    async fn room_is_left_for_nodes_that_may_come() {
+        assert_eq!(choose(true).await, (5, "the command may add nodes".into()));
     }
 }
