@@ -1,25 +1,35 @@
 //! Verdicts on a host whose CPUs are overloaded.
 
+use regent::verify::Verdict;
+
 use crate::harness::prelude::*;
 use crate::harness::regent::last_line;
 use crate::harness::spinners::Spinners;
-use crate::harness::verdicts::has;
+use crate::harness::verdicts::{has, judge};
+
+const SHORT_RUN: &str = "verify --fault packet-loss --percent 5 --target w1 --hold 2";
 
 /// BUSY-LOOPS. No cluster meets this budget, so only the host decides between `void` and `fail`.
 pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
-    const VERIFY: &str =
-        "--json verify --fault packet-loss --percent 5 --target w1 --hold 2 --retry-void 1";
     lab.write(&(nodes(1, 1) + "budgets: {hangingRequests: 1ms}\n"))?;
     lab.run("up")?;
     for (is_busy, ruling, retries) in [(false, "fail", 0), (true, "void", 1)] {
         let spinners = is_busy.then(Spinners::start);
-        let output = lab.output(VERIFY)?;
+        let output = lab.output(&format!("--json {SHORT_RUN} --retry-void 1"))?;
         drop(spinners);
         let verdict = last_line(&String::from_utf8_lossy(&output.stdout))?;
         has(&verdict, &json!({ "verdict": ruling }))?;
         equal(printed(&output).matches("retry 1 of 1").count(), retries)?;
     }
     Ok(())
+}
+
+/// FIRST-FAIL. The burst's extra requests would saturate this host, and cause the outage that they measure.
+pub fn a_half_busy_host_gets_no_burst(lab: &Lab) -> Result {
+    let _spinners = Spinners::of(std::thread::available_parallelism()?.get().div_ceil(2));
+    let verdict = judge(|| lab.command(&format!("--json {SHORT_RUN}")))?;
+    let verdict: Verdict = serde_json::from_value(verdict)?;
+    equal(verdict.dense_samples, 0)
 }
 
 /// The containers' CPU weight is ten times the default, which is 1024 on cgroup v1 and 100 on v2.
@@ -29,9 +39,7 @@ pub fn a_lab_goes_first_only_during_a_run(lab: &Lab) -> Result {
             "cd /sys/fs/cgroup; grep -qsxE '{values}' cpu/machine/cpu.shares machine/cpu.weight"
         ))
     };
-    let verify = Background::start(
-        lab.command("verify --fault packet-loss --percent 5 --target w1 --hold 2")?,
-    )?;
+    let verify = Background::start(lab.command(SHORT_RUN)?)?;
     eventually(|| weighs("10240|1000"))?;
     verify.finish()?;
     weighs("1024|100").map(drop)

@@ -11,12 +11,13 @@ use crate::subject::is_emulated;
 /// The longest burst. A longer outage is measured at the regular rate, which spares a host that is already busy.
 const LONGEST_BURST: Duration = Duration::from_secs(15);
 
-/// The CPU use under the regular load above which a burst would itself make API servers fail their health checks.
-const MAX_BUSY: f64 = 0.95;
+/// The highest CPU use under the regular load that leaves room for a burst, which together with the failover doubles it.
+/// Once the CPUs are saturated, slow responses prolong the burst, and count as an outage.
+const MAX_BUSY: f64 = 0.5;
 
 impl Run<'_> {
     /// Starts the burst, or starts it again. Returns false if the run has none: a command has no single moment, and
-    /// neither a saturated host nor emulated CPUs could bear it.
+    /// neither a busy host nor emulated CPUs could bear it.
     pub(super) fn sample_densely(&self, probes: &Probes) -> bool {
         let is_too_slow = is_emulated(&self.record.subject);
         let is_too_busy = self.baseline_busy > MAX_BUSY;
