@@ -47,7 +47,7 @@ pub fn with_verdicts() -> Vec<Journey> {
             Fixture(checks::one_master_and_one_worker_come_up),
             Long(checks::checks_judge_an_application, Checks).alone(),
             Long(busy_host::a_lab_goes_first_only_during_a_run).alone(),
-            Long(busy_host::a_half_busy_host_gets_no_burst).alone(),
+            Long(busy_host::only_a_quiet_host_gets_a_burst).alone(),
             Long(busy_host::only_a_void_run_is_repeated).alone(),
         },
     ]

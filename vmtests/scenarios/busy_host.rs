@@ -1,11 +1,9 @@
 //! Verdicts on a host whose CPUs are overloaded.
 
-use regent::verify::Verdict;
-
 use crate::harness::prelude::*;
 use crate::harness::regent::last_line;
 use crate::harness::spinners::Spinners;
-use crate::harness::verdicts::{has, judge};
+use crate::harness::verdicts::has;
 
 const SHORT_RUN: &str = "verify --fault packet-loss --percent 5 --target w1 --hold 2";
 
@@ -24,12 +22,15 @@ pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
     Ok(())
 }
 
-/// FIRST-FAIL. The burst's extra requests would saturate this host, and cause the outage that they measure.
-pub fn a_half_busy_host_gets_no_burst(lab: &Lab) -> Result {
-    let _spinners = Spinners::of(std::thread::available_parallelism()?.get().div_ceil(2));
-    let verdict = judge(|| lab.command(&format!("--json {SHORT_RUN}")))?;
-    let verdict: Verdict = serde_json::from_value(verdict)?;
-    equal(verdict.dense_samples, 0)
+/// FIRST-FAIL. The burst's extra requests would saturate a half busy host, and cause the outage that they measure.
+pub fn only_a_quiet_host_gets_a_burst(lab: &Lab) -> Result {
+    let half = std::thread::available_parallelism()?.get().div_ceil(2);
+    for (busy_cpus, resolution_ms) in [(0, 50.0), (half, 200.0)] {
+        let _spinners = Spinners::of(busy_cpus);
+        let verdict = lab.verdict(SHORT_RUN)?;
+        equal(&verdict["probes"]["write"]["resolution_ms"], resolution_ms)?;
+    }
+    Ok(())
 }
 
 /// The containers' CPU weight is ten times the default, which is 1024 on cgroup v1 and 100 on v2.

@@ -35,7 +35,11 @@ pub fn failover_of_the_etcd_leader(lab: &Lab) -> Result {
     let still_lead = elections.iter().all(|it| it.length_ms < 1.0);
     check(still_lead, "unchanged leaders on the other servers")?;
     let resolution_ms = informer.resolution_ms.max(election.resolution_ms);
-    check(resolution_ms <= 50.0, "a resolution of 50 ms")
+    let interval_ms = match verdict.dense_samples {
+        0 => 1000.0 / f64::from(verdict.load.rate_hz),
+        _ => 50.0,
+    };
+    check(resolution_ms <= interval_ms, "the writes' resolution")
 }
 
 /// There is no etcd election, but one API server is lost.
