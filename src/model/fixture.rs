@@ -21,6 +21,17 @@ pub fn planned(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     derive::plan(&spec, Driver::Lxc, ReferencedFiles::default())
 }
 
+/// Returns the plan of one adopted server without an endpoint, with one change.
+pub fn adopted_server(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
+    planned(|spec| {
+        let own = &mut spec.control_plane;
+        own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
+        (own.count, own.endpoint) = (1, Endpoint::None);
+        spec.workers.count = 0;
+        change(spec);
+    })
+}
+
 /// Gives a cluster another port and other directories.
 pub fn unusual(spec: &mut ClusterSpec) {
     spec.kubeadm.bind_port = 8443;

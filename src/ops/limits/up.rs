@@ -210,16 +210,13 @@ fn of_preview(preview: &Preview) -> BTreeSet<Operation> {
 mod tests {
     use regent_infra::lab::fixture::recorded;
     use regent_model::config::{BalancerNodes, ClusterSpec, Endpoint, Install, PodNetwork};
-    use regent_model::fixture::planned;
+    use regent_model::fixture::adopted_server;
 
     use super::*;
 
     fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
-        planned(|spec| {
-            let own = &mut spec.control_plane;
-            own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
-            (own.count, own.endpoint) = (1, Endpoint::None);
-            (spec.workers.count, spec.network.cni) = (0, PodNetwork::None);
+        adopted_server(|spec| {
+            spec.network.cni = PodNetwork::None;
             (spec.install, spec.kubernetes) = (Install::Host, "1.36.3".parse().unwrap());
             change(spec);
         })

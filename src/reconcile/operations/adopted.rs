@@ -209,38 +209,28 @@ fn preloaded_proxy_images(mut references: Vec<String>, named: &[ImageArchive]) -
 
 #[cfg(test)]
 mod tests {
-    use regent_model::config::{ClusterSpec, Endpoint, Versions};
-    use regent_model::fixture::planned;
+    use regent_model::config::Versions;
+    use regent_model::fixture::adopted_server;
 
     use super::*;
     use crate::operations::recreation;
 
-    fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
-        planned(|spec| {
-            let own = &mut spec.control_plane;
-            own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
-            (own.count, own.endpoint) = (1, Endpoint::None);
-            spec.workers.count = 0;
-            change(spec);
-        })
-    }
-
     #[test]
     fn adopted_node_is_neither_recreated_nor_overwritten() {
-        let now = plan(|_| {});
+        let now = adopted_server(|_| {});
         let message = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
         assert_eq!(message(&now), None);
         let oldest = *Versions::known().built.keys().next().unwrap();
-        let older = plan(|spec| spec.kubernetes = oldest);
+        let older = adopted_server(|spec| spec.kubernetes = oldest);
         // An upgrade and new flags are applied in place.
         assert_eq!(refusal(&older, &now), None);
-        let flags = plan(|spec| {
+        let flags = adopted_server(|spec| {
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
         });
         assert_eq!(message(&flags), None);
         assert!(flags.upgrades_in_place() && recreation::others(Some(&now), &flags).is_empty());
         let own = |address: &str| {
-            plan(|spec| {
+            adopted_server(|spec| {
                 spec.control_plane.adopted.clear();
                 spec.control_plane.machines = vec![address.parse().unwrap()];
             })

@@ -80,16 +80,13 @@ impl KubeadmSettings {
 #[cfg(test)]
 mod tests {
     use regent_model::config::PodNetwork;
-    use regent_model::fixture::planned;
+    use regent_model::fixture::adopted_server;
 
     use super::*;
 
     fn adopted(verbosity: &str) -> Plan {
-        planned(|spec| {
-            let own = &mut spec.control_plane;
-            own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
-            (own.count, own.endpoint) = (1, Endpoint::None);
-            (spec.workers.count, spec.network.cni) = (0, PodNetwork::None);
+        adopted_server(|spec| {
+            spec.network.cni = PodNetwork::None;
             spec.load_balancer.tuning = regent_model::config::Tuning::KubeadmDocs;
             spec.kubeadm.extra_args.api_server = [("v".to_owned(), verbosity.to_owned())].into();
         })
