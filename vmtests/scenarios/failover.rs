@@ -36,7 +36,7 @@ pub fn failover_of_the_etcd_leader(lab: &Lab) -> Result {
     check(still_lead, "unchanged leaders on the other servers")?;
     let resolution_ms = informer.resolution_ms.max(election.resolution_ms);
     let interval_ms = match verdict.dense_samples {
-        0 => 1000.0 / f64::from(verdict.load.rate_hz),
+        0 => verdict.load.period().as_secs_f64() * 1000.0,
         _ => 50.0,
     };
     check(resolution_ms <= interval_ms, "the writes' resolution")
