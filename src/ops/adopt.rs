@@ -99,10 +99,14 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Adopted, Comman
         session.blocking(INTERRUPTED, move || Lab::enter(&paths, &plan, &events))??
     };
     lab.found_at(plan.kubernetes)?;
-    session.on_lab(Arc::new(lab), plan, Vec::new(), async |site| {
+    let adopted = session.on_lab(Arc::new(lab), plan, Vec::new(), async |site| {
         let adopt = async { conclude(&site, &cluster, reconcile::adopt(&site).await?).await };
         session.or_interrupt(INTERRUPTED, adopt).await?
-    })
+    })?;
+    events.note(format!(
+        "next: read the comment at the top of {file}, and run `regent doctor --cluster`"
+    ));
+    Ok(adopted)
 }
 
 /// Returns the control-plane node that was inspected, its cluster, and the SSH settings for the other nodes.

@@ -59,6 +59,8 @@ pub fn kubeadm_creates_a_cluster_with_a_shop(workspace: &Workspace) -> Result<Se
 
 /// A comment in `cluster.yaml` names the manual flag, which new nodes copy from their peers.
 pub fn an_existing_cluster_is_adopted(servers: &Servers) -> Result {
+    let first = servers.run_verbosely(&format!("adopt --ssh {FIRST}"))?;
+    contains(first, "and run `regent doctor --cluster`")?;
     adopt(servers, FIRST)?;
     contains_all(
         servers.text()?,
