@@ -8,7 +8,7 @@ use crate::harness::prelude::*;
 use crate::harness::servers::Servers;
 use crate::harness::verdicts::no_request_failed;
 use crate::scenarios::baseline::gate_with_election_timeout;
-use crate::scenarios::load_balancers::{SERVICE_FAILURES, passes_power_cut, passes_scripts};
+use crate::scenarios::load_balancers::{SERVICE_FAILURES, passes_power_cut, passes_script};
 use crate::scenarios::on_servers::{self, existing::TUNINGS};
 use crate::scenarios::tuning::on_control_plane;
 
@@ -126,7 +126,7 @@ pub fn time_the_loss_of_a_load_balancer(lab: &Lab) -> Result {
             verdicts.push(passes_power_cut(lab, target)?);
         }
         for script in SERVICE_FAILURES {
-            verdicts.push(passes_scripts(lab, &[script])?);
+            verdicts.push(passes_script(lab, script)?);
         }
     }
     for probe in ["new_connection", "reused_connection"] {

@@ -27,8 +27,8 @@ pub const SERVICE_FAILURES: [&str; 4] = [
     regent ssh "$deaf" 'nft delete table ip deaf'"#,
 ];
 
-/// Runs the scripts under load, one after the other. After each, exactly one load balancer must hold the virtual IP.
-pub fn passes_scripts(lab: &Lab, scripts: &[&str]) -> Result<Value> {
+/// Runs the script under load. Afterwards exactly one load balancer must hold the virtual IP.
+pub fn passes_script(lab: &Lab, script: &str) -> Result<Value> {
     // Each client keeps six connections. If the virtual IP moves between control-plane nodes while its old holder still runs,
     // the client finds them broken one by one, which takes 1.2 s at five requests a second.
     let budget = if lab.text()?.contains("on: controlPlane") {
@@ -36,13 +36,9 @@ pub fn passes_scripts(lab: &Lab, scripts: &[&str]) -> Result<Value> {
     } else {
         "2s"
     };
-    let scripts: String = scripts
-        .iter()
-        .map(|script| format!("\n{script}\nsleep 3\nsettle"))
-        .collect();
     lab.passes(&format!(
         "verify --budget {budget} --during {}",
-        quote(&format!("{SETTLE}{scripts}"))
+        quote(&format!("{SETTLE}\n{script}\nsleep 3\nsettle"))
     ))
 }
 
@@ -77,13 +73,16 @@ pub fn the_standby_loses_power(lab: &Lab) -> Result {
     passes_power_cut(lab, "virtual-ip-standby").map(drop)
 }
 
+/// Each failure gets its own verdict. At five requests a second, failed requests up to 20 s apart can count as one outage.
 pub fn the_holders_services_fail(lab: &Lab) -> Result {
-    passes_scripts(lab, &SERVICE_FAILURES).map(drop)
+    SERVICE_FAILURES
+        .iter()
+        .try_for_each(|script| passes_script(lab, script).map(drop))
 }
 
 /// The new node must listen for its peers before it claims the address.
 pub fn the_holder_is_replaced(lab: &Lab) -> Result {
-    passes_scripts(lab, &[r#"regent replace "$now""#]).map(drop)
+    passes_script(lab, r#"regent replace "$now""#).map(drop)
 }
 
 pub fn the_second_load_balancer_goes(lab: &Lab) -> Result {
