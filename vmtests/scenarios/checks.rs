@@ -53,5 +53,8 @@ pub fn checks_judge_an_application(lab: &Lab) -> Result {
         format_args!("an outage until the healing: {db}"),
     )?;
     let is_verified = ledger["listed"] == true && ledger["acknowledged"].as_u64() > Some(20);
-    expect(is_verified, format_args!("a verified ledger: {ledger}"))
+    expect(is_verified, format_args!("a verified ledger: {ledger}"))?;
+
+    // For 120 s, conntrack sends a reused source port to the dead pod, so the checks could void the next steps' runs.
+    lab.write(&nodes(1, 1))
 }
