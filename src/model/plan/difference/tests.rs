@@ -4,14 +4,8 @@ use super::*;
 use crate::config::{
     BalancerNodes, CertificateMode, ClusterSpec, Driver, Endpoint, Memory, PodFailover, Tuning,
 };
-use crate::fixture::planned;
+use crate::fixture::{planned, spec};
 use crate::plan::derive::{self, ReferencedFiles};
-
-fn spec(change: impl FnOnce(&mut ClusterSpec)) -> ClusterSpec {
-    let mut spec = ClusterSpec::new("demo".parse().unwrap());
-    change(&mut spec);
-    spec
-}
 
 fn said(now: &Plan, wanted: &Plan) -> Vec<(String, Reach)> {
     let found = difference(now, wanted).into_iter();
@@ -147,8 +141,8 @@ fn regenerated_files_and_changed_manifests_are_reported() {
         }],
         ..ReferencedFiles::default()
     };
-    let now = derive::plan(&spec(|_| {}), Driver::Lxc, beside("1"));
-    let patched = derive::plan(&spec(|_| {}), Driver::Lxc, beside("2"));
+    let now = derive::plan(&spec(3, 2), Driver::Lxc, beside("1"));
+    let patched = derive::plan(&spec(3, 2), Driver::Lxc, beside("2"));
     assert_eq!(
         difference(&now, &patched)[0].to_string(),
         "kubeadm.patches, etcd.yaml: as applied → changed"
@@ -196,7 +190,8 @@ fn regenerated_files_and_changed_manifests_are_reported() {
 fn etcd_topology_cannot_change() {
     let apart = |count| planned(|spec| spec.etcd.external.count = count);
     let existing = |endpoint: &str, certificate: &str| {
-        let spec = spec(|spec| spec.etcd.external.endpoints = vec![endpoint.parse().unwrap()]);
+        let mut spec = spec(3, 2);
+        spec.etcd.external.endpoints = vec![endpoint.parse().unwrap()];
         derive::plan(&spec, Driver::Lxc, crate::fixture::etcd_client(certificate))
     };
     let (here, there) = ("https://192.0.2.7:2379", "https://192.0.2.8:2379");
