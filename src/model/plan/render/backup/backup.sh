@@ -63,7 +63,8 @@ etcd snapshot save @snapshot@ >log 2>&1 || { cat log >&2; exit 1; }
 rm -f log
 etcdutl snapshot status @snapshot@ -w json >status.json
 revision=$(number revision <status.json)
-at=$(date -u +%Y%m%dT%H%M%SZ)
+# A backup from the same second has this name already. It must stay, because this one may yet be rejected.
+while at=$(date -u +%Y%m%dT%H%M%SZ) && [ -e "$to/$cluster-$id-$at.age" ]; do sleep 1; done
 ca=$(sha256sum @ca@ | cut -d ' ' -f 1)
 version=$(cluster_version @files_of_kubeadm@)
 missing=$(missing_keys @files_of_kubeadm@ @keys@)

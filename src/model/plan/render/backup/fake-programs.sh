@@ -9,4 +9,6 @@ ip() { echo "its own"; }
 kubeadm() { echo v1.36.3; }
 kubelet() { echo Kubernetes v1.34.4; }
 hostname() { echo "${HOST:-m1}"; }
-sleep() { touch "$pki/healthcheck-client.crt"; }
+# The clock moves only while the script sleeps.
+date() { touch "$pki/slept"; command date -d "@$(wc -l <"$pki/slept")" "$@"; }
+sleep() { touch "$pki/healthcheck-client.crt"; echo >>"$pki/slept"; }

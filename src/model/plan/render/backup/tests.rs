@@ -193,6 +193,12 @@ fn a_backup_for_regent_to_check_is_printed_and_replaces_no_other() {
 }
 
 #[test]
+fn a_backup_waits_for_a_second_that_no_other_is_named_after() {
+    let root = disk();
+    assert_ne!(about(&root, "m1")["at"], about(&root, "m1")["at"]);
+}
+
+#[test]
 fn a_backup_can_be_read_and_stays() {
     let root = &disk();
     let pki = "etc/kubernetes/pki";
