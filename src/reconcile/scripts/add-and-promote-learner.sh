@@ -73,6 +73,11 @@ until curl -skf -o /dev/null --max-time 1 "https://$own_api/readyz"; do
 	sleep "$pause"
 done
 point_kubelet kubelet.conf "$own_api" || exit
-# kubelet's health port is configurable, so a timeout is no error here. regent's health checks decide later.
-turns=30
-until curl -sf -o /dev/null --max-time 1 http://127.0.0.1:10248/healthz || [ $((turns -= 1)) -eq 0 ]; do sleep "$pause"; done
+# kubelet is healthy a second before it has its pods again, and until then `kubectl logs` and `exec` fail for them.
+# Its port is configurable and the node may have no such pods, so a timeout is no error. The health checks decide later.
+kubelet_has_pods() {
+	curl -skf --max-time 1 --cert "$REGENT_PKI/apiserver-kubelet-client.crt" --key "$REGENT_PKI/apiserver-kubelet-client.key" \
+		"https://${own_api%:*}:10250/pods" | grep -q '"kubernetes.io/config.source":"api"'
+}
+turns=15
+until kubelet_has_pods || [ $((turns -= 1)) -eq 0 ]; do sleep "$pause"; done
