@@ -6,6 +6,7 @@ mod addons;
 mod admission;
 mod apply;
 mod backends;
+mod components;
 mod configuration;
 mod endpoint;
 mod error;
@@ -24,6 +25,7 @@ mod peers;
 mod pinned_clients;
 mod placement;
 mod pod;
+mod reach;
 mod removed;
 mod retry;
 mod schedulable;
@@ -36,6 +38,7 @@ mod volumes;
 pub use access::Access;
 pub use admission::{DryRun, Rejection};
 pub use backends::Backends;
+pub use components::{API_SERVER, Component, control_plane_image};
 pub use configuration::KubeadmSettings;
 pub use configuration::owners::{flag_list, split_flags};
 pub use endpoint::is_loopback;
@@ -60,6 +63,7 @@ pub use node_metadata::JOINING;
 pub use peers::Peers;
 pub use pinned_clients::PinnedClient;
 pub use placement::{HeldLease, PlacedPod, PodQuery};
+pub use reach::{KUBELET_CLIENT, ProbedPod};
 pub use removed::RemovedApi;
 pub use retry::{API_RETRY_TIMEOUT, retry, retry_within};
 pub use status::{NodeStatus, PodStatus, Rollout};
@@ -91,6 +95,9 @@ const QUEUE: usize = 1024;
 /// The namespace of kubeadm's objects.
 const SYSTEM: &str = "kube-system";
 
+/// kubeadm's label of the DNS pods.
+const DNS_PODS: &str = "k8s-app=kube-dns";
+
 /// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Kubernetes(…)")]
@@ -108,6 +115,14 @@ impl Kubernetes {
         server: SocketAddrV4,
     ) -> Result<Self, KubernetesError> {
         Self::connected(path, true, Some((server, None)), ANSWER).await
+    }
+
+    /// Like [`Self::connect_to`], but sends each request once. An API server answers 503 for a node that it cannot reach.
+    pub async fn connect_once(
+        path: &Utf8Path,
+        server: SocketAddrV4,
+    ) -> Result<Self, KubernetesError> {
+        Self::connected(path, false, Some((server, None)), ANSWER).await
     }
 
     /// Makes a client that uses a plan's endpoint instead of the kubeconfig's server.
@@ -214,7 +229,7 @@ impl Kubernetes {
 
     /// Lists CoreDNS's pods.
     pub async fn dns_pods(&self) -> Result<Vec<PodStatus>, KubernetesError> {
-        self.pods(SYSTEM, "k8s-app=kube-dns").await
+        self.pods(SYSTEM, DNS_PODS).await
     }
 
     /// Lists the pods of a namespace that match a label selector.

@@ -57,6 +57,16 @@ impl Access<'_> {
         Kubernetes::of(self.config().await?, false, ANSWER)
     }
 
+    /// Like [`connect`](Self::connect), but the client sends each request once.
+    ///
+    /// # Errors
+    /// When there is no such kubeconfig.
+    pub async fn connect_once(self) -> Result<Kubernetes, KubernetesError> {
+        let mut config = self.config().await?;
+        config.default_retry = false;
+        Kubernetes::of(config, false, ANSWER)
+    }
+
     /// Whether both lead to one cluster, judging by the CAs that they trust. False if either cannot be loaded.
     #[doc(hidden)]
     pub async fn is_same_cluster(self, other: Access<'_>) -> bool {

@@ -127,6 +127,11 @@ impl KubernetesError {
         self.has_status(403)
     }
 
+    /// Whether the API server itself refused the user. It passes a kubelet's 403 on as plain text, without a reason.
+    pub fn is_denied_to_user(&self) -> bool {
+        matches!(self.of_request(), Some(kube::Error::Api(status)) if status.reason == "Forbidden")
+    }
+
     /// Whether the API server answered with this HTTP status.
     pub(super) fn has_status(&self, code: u16) -> bool {
         matches!(self.of_request(), Some(kube::Error::Api(status)) if status.code == code)

@@ -171,14 +171,6 @@ impl Kubernetes {
             .map(drop)
             .map_err(failed("approve a certificate signing request"))
     }
-
-    /// Checks that the API server reaches a node's kubelet, as it must for `kubectl logs` and `kubectl exec`.
-    #[doc(hidden)]
-    pub async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
-        let path = format!("/api/v1/nodes/{node}/proxy/healthz");
-        let health = self.text(&path).await;
-        health.map(drop).map_err(failed("reach the kubelet"))
-    }
 }
 
 #[cfg(test)]
