@@ -1,5 +1,7 @@
 //! `regent doctor`: checks this host, a cluster, or servers that are to become nodes.
 
+mod health;
+
 use camino::Utf8Path;
 use jiff::Timestamp;
 use regent_clients::kubernetes::{Access, check_admin_kubeconfig};
@@ -69,7 +71,12 @@ pub(crate) fn cluster(
         };
         let is_managed =
             admin.is_some() && session.wait(NOTHING_CHANGED, access.is_same_cluster(own))?;
-        let findings = session.wait(NOTHING_CHANGED, examine_api(access, is_managed))??;
+        let findings = session.wait(NOTHING_CHANGED, async {
+            let mut findings = examine_api(access, is_managed).await?;
+            let checks = reconcile::check_through_endpoint(&access.connect_once().await?).await;
+            health::add(&mut findings, checks, is_managed);
+            Ok::<_, CommandError>(findings)
+        })??;
         if !is_managed && findings.iter().any(|it| it.prediction.is_some()) {
             session.advise(format!(
                 "the commands below act on the cluster of {}; if regent does not manage this cluster yet, run `regent adopt` first",
@@ -97,15 +104,15 @@ pub(crate) fn cluster(
         });
         let api = access.connect().await.ok();
         let timeouts = ObserveTimeouts::to_act(site.plan.driver);
-        let observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
+        let mut observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
+        reconcile::add_end_to_end_checks(&site, api.as_ref(), &mut observed).await;
         let disks = reconcile::examine_disks(&site.plan, &observed);
         let timers = availability::examine_etcd_timers(&site).await;
         let timers = timers
             .into_iter()
             .chain(availability::examine_failover(&site.plan));
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
-        // The list of predictions can be long, so it comes last.
-        findings.sort_by_key(|it| it.prediction.is_some());
+        health::add(&mut findings, observed.checks, true);
         Ok(findings)
     })
 }

@@ -14,7 +14,9 @@ pub(crate) fn authorities(session: &Session) -> Result<Authorities, CommandError
         limits::require(&site, Operation::Rotate).await?;
         reconcile::check_whole(&site)?;
         require_for_rotation(&site, Rotation::Authorities).await?;
-        Ok(reconcile::rotate_authorities(&site).await?)
+        let authorities = reconcile::rotate_authorities(&site).await?;
+        Box::pin(reconcile::confirm_traffic(&site)).await?;
+        Ok(authorities)
     })
 }
 

@@ -15,7 +15,7 @@ use crate::error::refuse;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::operations::{adopted, upgrade};
 use crate::planner::decide;
-use crate::{Action, ReconcileError, lab_services};
+use crate::{Action, ReconcileError, confirm_traffic, lab_services};
 
 /// Whether a run of `up` changed the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +118,7 @@ fn impossible_changes(
 /// Brings the cluster to the site's plan, and records that plan as the final one.
 pub(super) async fn finish(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
     let outcome = bring(run).await?;
+    Box::pin(confirm_traffic(run.site)).await?;
     run.site.lab.record_final_plan(&run.site.plan)?;
     Ok(outcome)
 }

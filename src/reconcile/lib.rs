@@ -38,7 +38,7 @@ pub use control_loop::{Outcome, check_reachable, unreachable};
 pub use error::ReconcileError;
 pub use observe::disks::examine_disks;
 pub use observe::health::CheckKind;
-pub use observe::health::{Check, check as health};
+pub use observe::health::{Check, add_end_to_end_checks, check as health, check_through_endpoint};
 pub use observe::state::{
     Api, ApiObservation, Etcd, Inside, InstalledAddon, Kubeadm, Kubeconfig, NodeObservation,
     ObservedState, ReconcileProgress, Stage,
@@ -47,6 +47,7 @@ pub use observe::{ObserveTimeouts, observe};
 pub use operations::adopted::adopt;
 pub use operations::backup::assembled;
 pub use operations::backup::{Backup, BackupError, OpenedBackup, back_up};
+pub use operations::confirm::{confirm, confirm_traffic};
 pub use operations::defrag::{Defragmented, defragment};
 pub use operations::preview::{Preview, preview};
 pub use operations::replace::preview_replace;

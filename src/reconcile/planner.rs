@@ -26,6 +26,7 @@ mod external;
 mod facts;
 #[cfg(test)]
 mod fixture;
+mod kubelet_access;
 mod late_workers;
 mod leave;
 mod lost;

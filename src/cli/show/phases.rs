@@ -61,6 +61,7 @@ const PHASES: [(&str, &[&str]); 13] = [
         "applying settings",
         &[
             "configuration",
+            "kubelet access",
             "reconfigure",
             "add-ons",
             "labels",

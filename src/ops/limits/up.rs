@@ -55,6 +55,7 @@ pub(in crate::ops) fn screen_up(
             && let Ok(preview) = Box::pin(reconcile::preview(&site, wanted, progress)).await
         {
             if may_be_done && preview.rounds.is_empty() && preview.refusals.is_empty() {
+                Box::pin(reconcile::confirm(&site)).await?;
                 site.lab.record_final_plan(wanted)?;
                 return Ok(Screened::Unchanged);
             }
@@ -197,6 +198,7 @@ fn of_preview(preview: &Preview) -> BTreeSet<Operation> {
             Action::Restore(_) | Action::Kubelet(_) | Action::Reset(_) | Action::Forget { .. } => {
                 Operation::Repair
             }
+            Action::KubeletAccess => Operation::Repair,
             Action::Trust => Operation::Rotate,
             Action::Revive(_) | Action::Recover(_) | Action::SetAside(_) => Operation::Restore,
             _ => return None,

@@ -28,7 +28,7 @@ use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::OpenedBackup;
 use crate::operations::{rotate, upgrade};
-use crate::{Action, ReconcileError, lookup, preflight};
+use crate::{Action, Check, ReconcileError, lookup, preflight};
 
 /// Observes a site and performs actions on it. Holds the state that the actions of one run share.
 pub(crate) struct Reconciler<'a> {
@@ -296,6 +296,10 @@ impl<'a> Reconciler<'a> {
                 let kubernetes = connect_api(site).await?;
                 Ok(retry(|| kubernetes.tell(&settings, &site.plan)).await?)
             }
+            Action::KubeletAccess => {
+                let kubernetes = connect_api(site).await?;
+                Ok(retry(|| kubernetes.bind_kubelet_client()).await?)
+            }
             Action::Upgrade(node) => {
                 let kubernetes = connect_api(site).await?;
                 let upgrade = in_place::upgrade(site, &kubernetes, self.image, node, &self.files);
@@ -354,11 +358,7 @@ impl<'a> Reconciler<'a> {
             let world = self.look().await?;
             // Leaves the CPUs to the cluster for at least two thirds of the time.
             let pause = timeouts.settle_interval.max(node_time::since(looked) * 2);
-            let missing: Vec<String> = world
-                .checks
-                .iter()
-                .filter_map(|check| Some(format!("{}: {}", check.name, check.missing.as_ref()?)))
-                .collect();
+            let missing: Vec<String> = world.checks.iter().filter_map(Check::problem).collect();
             if missing.is_empty() {
                 *self.settled.lock().await = Some(world);
                 return Ok(());

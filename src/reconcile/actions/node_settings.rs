@@ -18,7 +18,7 @@ use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
 use regent_model::wait::Wait;
 
 use crate::actions::serving;
-use crate::lookup::{connect_api, list_nodes, planned};
+use crate::lookup::{changed_if, connect_api, list_nodes, planned};
 use crate::{Outcome, ReconcileError};
 
 /// The interval of checks for a joining node's Node.
@@ -302,7 +302,7 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
     }
 }
 
-/// Applies all pending settings, reports what added nodes lack, and makes sure that kubelets serve. Nodes that are not Ready keep their entries
+/// Applies all pending settings, reports what added nodes lack, and approves kubelets' serving certificates. Nodes that are not Ready keep their entries
 /// for a later run.
 pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     let kubernetes = connect_api(site).await?;
@@ -342,7 +342,7 @@ pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
             ready.insert(name.clone());
         }
     }
-    let outcome = serving::ensure(site, ready.clone()).await?;
+    let outcome = changed_if(serving::approve_certificates(site).await.has_approved);
     if !ready.is_empty() {
         site.lab
             .change_settings(|waiting| waiting.retain(|name, _| !ready.contains(name)))?;

@@ -157,6 +157,9 @@ async fn answer(
         Component::Api(node) if truth.shared(&format!("starting-{node}")) => (403, json!({})),
         Component::Balanced | Component::Api(_) if uri.path() == "/readyz" => (200, Value::Null),
         Component::Api(node) if uri.path() == "/metrics" => (200, json!(metrics(truth, node))),
+        Component::Api(node) if let Some(answer) = kubelets::pass_on(truth, node, uri.path()) => {
+            answer
+        }
         Component::Balanced | Component::Api(_) => kubelets::answer(truth, uri.path(), &sent)
             .unwrap_or_else(|| api(truth, &method, uri.path(), uri.query().unwrap_or(""), sent)),
     };
@@ -281,6 +284,7 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
         "nodes" => per_node(&|node| api_node(truth, node)),
         "persistentvolumes" if truth.shared("forbidden") => failure(403, "Forbidden", path),
         "persistentvolumes" => list(Vec::new()),
+        "networkpolicies" => list(vec![json!({}); usize::from(truth.shared("policy"))]),
         "servicecidrs" => list(vec![json!({ "metadata": {
             "name": "spare", "managedFields": [{ "apiVersion": "networking.k8s.io/v1beta1", "manager": "kubectl-create" }],
         } })]),
@@ -385,7 +389,10 @@ fn api_pod(truth: &Truth, node: &NodeName, kind: &str) -> Value {
     let container = model.map_or_else(|_| name.clone(), |model| format!("{kind}-{model}"));
     json!({
         "metadata": { "name": name, "uid": name },
-        "spec": { "nodeName": node, "containers": [] },
+        "spec": {
+            "nodeName": node,
+            "containers": [{ "name": kind, "readinessProbe": { "httpGet": { "port": 8181, "path": "/ready" } } }],
+        },
         "status": {
             "conditions": [{ "type": "Ready", "status": if lives { "True" } else { "False" } }],
             "containerStatuses": [{

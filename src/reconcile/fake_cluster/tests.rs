@@ -3,6 +3,7 @@
 mod authorities;
 mod certificates;
 mod damage;
+mod end_to_end;
 mod etcd_path;
 mod faults;
 mod layout;

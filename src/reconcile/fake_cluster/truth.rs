@@ -32,9 +32,10 @@ const ETCD: usize = 3;
 const API: usize = 5;
 const LEASES: usize = 2;
 
-/// What the API has received through the load balancer.
+/// What the API has received through the load balancer, and how often an API server could not reach a pod.
 #[derive(Default)]
 pub(super) struct Traffic {
+    pub(super) unreached_pods: AtomicUsize,
     pub(super) requests: AtomicUsize,
     pub(super) connections: AtomicUsize,
 }

@@ -83,6 +83,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
             dns_pods: kubernetes.dns_pods().await?,
             controller_pods: pods(CONTROLLERS).await?,
             proxy_pods: pods("k8s-app=kube-proxy").await?,
+            lacks_kubelet_client_binding: !kubernetes.has_kubelet_client_binding().await?,
             ..ApiObservation::default()
         })
     };

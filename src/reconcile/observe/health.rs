@@ -1,9 +1,12 @@
-//! The health checks that `up`, `status` and `verify` share. They are pure functions of one observation.
+//! The health checks that `up`, `status`, `doctor` and `verify` share. Those in this file say whether every part runs, and
+//! are pure functions of one observation. [`end_to_end`] and [`versions`] have the others.
 //!
 //! After a power cut the API still shows the old state. So a Node's status counts only if the node has reported since
 //! it booted, and a pod's only if its containers are running.
 
+pub(crate) mod end_to_end;
 mod etcd;
+pub(crate) mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +24,14 @@ use crate::observe::{ObserveTimeouts, observe};
 
 pub(crate) use etcd::reports_unhealthy_member;
 
+/// How many nodes a problem names.
+const MAX_NAMED: usize = 8;
+
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Check {
-    /// What was checked: `domains`, `load balancer`, `etcd`, `API`, `controllers`, `nodes`, `DNS`, `kube-proxy`,
-    /// `certificates`, and `add-ons` if the cluster has any.
+    /// What was checked, such as `etcd`.
     pub name: &'static str,
     /// The problem in one line, or `None` if the check passes.
     pub missing: Option<String>,
@@ -46,6 +51,11 @@ pub enum CheckKind {
     KubeProxy,
     Certificates,
     Addons,
+    ApiServers,
+    Kubelets,
+    PodNetwork,
+    Services,
+    Versions,
 }
 
 impl CheckKind {
@@ -66,7 +76,18 @@ impl CheckKind {
             Self::KubeProxy => "kube-proxy",
             Self::Certificates => "certificates",
             Self::Addons => "add-ons",
+            Self::ApiServers => "API servers",
+            Self::Kubelets => "kubelets",
+            Self::PodNetwork => "pod network",
+            Self::Services => "Services",
+            Self::Versions => "versions",
         }
+    }
+
+    /// This check's result: its problem, or `None` if it passes.
+    fn result(self, missing: Option<String>) -> Check {
+        let name = self.name();
+        Check { name, missing }
     }
 }
 
@@ -81,22 +102,53 @@ impl Check {
     pub fn ok(&self) -> bool {
         self.missing.is_none()
     }
+
+    /// The check's name and problem as one line, unless it passes.
+    pub fn problem(&self) -> Option<String> {
+        Some(format!("{}: {}", self.name, self.missing.as_ref()?))
+    }
 }
 
-/// Observes the cluster and runs every check, in dependency order. Also returns the reachable nodes whose files have
-/// changed since `up` wrote them.
+/// Adds the end-to-end checks and that of the versions to an observation whose API answers.
+pub async fn add_end_to_end_checks(
+    site: &Site,
+    kubernetes: Option<&Kubernetes>,
+    observed: &mut ObservedState,
+) {
+    let Some(kubernetes) = kubernetes.filter(|_| observed.api.seen().is_some()) else {
+        return;
+    };
+    let is_up = |node: &NodePlan| observed.guest(&node.name).is_some();
+    let (traffic, versions) = futures::join!(
+        Box::pin(end_to_end::of_site(site, is_up)),
+        Box::pin(versions::of_site(site, kubernetes)),
+    );
+    observed.checks.extend(traffic);
+    observed.checks.push(versions);
+}
+
+/// Runs the checks that need only a kubeconfig, for a cluster that has no `cluster.yaml`.
+pub async fn check_through_endpoint(kubernetes: &Kubernetes) -> Vec<Check> {
+    let mut checks = Box::pin(end_to_end::of_endpoint(kubernetes)).await;
+    checks.push(versions::of_endpoint(kubernetes).await);
+    checks
+}
+
+/// Observes the cluster and checks that it works, in dependency order. It may be in the middle of an upgrade. Also returns
+/// the reachable nodes whose files have changed since `up` wrote them.
 pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<NodeName>) {
     let timeouts = ObserveTimeouts::of(site);
     match observe(site, Some(kubernetes), timeouts).await {
-        Ok(observed) => {
+        Ok(mut observed) => {
+            if observed.healthy() {
+                let traffic = Box::pin(end_to_end::of_site(site, |_| true)).await;
+                observed.checks.extend(traffic);
+            }
             let changed = changed(&site.plan, &observed);
             (observed.checks, changed)
         }
         Err(error) => {
-            let check = Check {
-                name: CheckKind::Domains.name(),
-                missing: Some(chain(&error)),
-            };
+            let check = CheckKind::Domains.result(Some(chain(&error)));
             (vec![check], Vec::new())
         }
     }
@@ -151,10 +203,7 @@ pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
         .into_iter()
         .filter(|(kind, _)| *kind != CheckKind::LoadBalancer || balanced)
         .filter(|(kind, _)| *kind != CheckKind::Addons || plan.enabled_addons().next().is_some())
-        .map(|(kind, missing)| Check {
-            name: kind.name(),
-            missing,
-        })
+        .map(|(kind, missing)| kind.result(missing))
         .collect()
 }
 

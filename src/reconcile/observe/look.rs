@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use regent_clients::kubernetes::is_loopback;
+use regent_clients::kubernetes::{control_plane_image, is_loopback};
 use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_model::certificate;
 use regent_model::node_time;
@@ -173,6 +173,12 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
     let existing = values
         .lines()
         .any(|line| line.starts_with(POD) && line.ends_with(EXISTING));
+    // `FILE:    image: REFERENCE`.
+    let static_pod_version = |line: &str| {
+        let (_, image) = line.strip_prefix("manifests/")?.split_once("image: ")?;
+        let image = image.split_whitespace().next()?.trim_matches(['"', '\'']);
+        control_plane_image(image).map(|(_, version)| version)
+    };
     // If there is no backup, the name is the unexpanded pattern.
     let backup = value("backup");
     let mut files: BTreeSet<_> = all("file").collect();
@@ -209,6 +215,7 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
         },
         // kubelet can do nothing without its runtime.
         kubelet: kubelet && (runtime || value("runtime").is_some()),
+        control_plane: values.lines().filter_map(static_pod_version).min(),
         containers: all("task").collect(),
         archives: all("archive").collect(),
         images: all("image").collect(),

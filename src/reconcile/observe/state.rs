@@ -11,6 +11,7 @@ use camino::Utf8PathBuf;
 use jiff::{SignedDuration, Timestamp};
 use regent_clients::kubernetes::{KubeadmSettings, Lease, Named, NodeStatus, PodStatus, Rollout};
 use regent_infra::provider::DomainState;
+use regent_model::config::KubernetesVersion;
 use regent_model::name::NodeName;
 use regent_model::plan::{ImageArchive, NodePlan, Plan, PlannedFile};
 use regent_model::sha256::Sha256;
@@ -65,6 +66,8 @@ pub struct ReconcileProgress {
     pub removed_apis: bool,
     /// Nodes whose certificates were renewed in this run.
     pub renewed: BTreeSet<NodeName>,
+    /// Nodes that were upgraded in this run.
+    pub upgraded: BTreeSet<NodeName>,
     /// Every reachable node trusts the cluster's current CA.
     pub rotated: bool,
 }
@@ -82,6 +85,7 @@ impl ReconcileProgress {
             Action::AwaitEtcd(_) => self.waited = true,
             Action::Trust => self.rotated = true,
             Action::Renew(node) => drop(self.renewed.insert(node.clone())),
+            Action::Upgrade(node) => drop(self.upgraded.insert(node.clone())),
             // A new node replaces it.
             Action::SetAside(node) => {
                 self.given_up.remove(node);
@@ -137,6 +141,8 @@ pub struct NodeObservation {
     pub pinned: bool,
     /// The SHA-256 of the API server's client certificate for etcd. Observed only with an existing etcd.
     pub etcd_client: Option<String>,
+    /// The oldest Kubernetes version in its static pods' manifests.
+    pub control_plane: Option<KubernetesVersion>,
     /// The IDs of the running containers.
     pub containers: BTreeSet<String>,
     /// The SHA-256 of each loaded image archive. Observed only if the plan has archives.
@@ -255,6 +261,8 @@ pub struct ApiObservation {
     pub nodes: Vec<NodeStatus>,
     /// The objects of `kubeadm init` that are missing.
     pub unfounded: Vec<String>,
+    /// Whether the binding for the API servers' kubelet client is missing. An older kubeadm does not create it.
+    pub lacks_kubelet_client_binding: bool,
     /// The endpoint that those objects name.
     pub endpoint: Named,
     /// kubeadm's stored configuration, which joining nodes use.

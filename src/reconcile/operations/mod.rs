@@ -3,6 +3,7 @@
 pub(super) mod adopted;
 pub(super) mod after_failure;
 pub(super) mod backup;
+pub(super) mod confirm;
 pub(super) mod defrag;
 pub(super) mod preview;
 pub(super) mod reconfiguration;

@@ -15,7 +15,7 @@ use crate::observe::state::ObservedState;
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::{adopted, upgrade};
 use crate::preflight::{self, Request};
-use crate::{Action, Preview, ReconcileError, Refusal};
+use crate::{Action, Preview, ReconcileError, Refusal, confirm_traffic};
 
 /// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
 struct DuringRemoval<'a>(Reconciler<'a>);
@@ -56,6 +56,7 @@ pub async fn replace(
     let images = upgrade::images_of_addons(site, API_RETRY_TIMEOUT).await?;
     step.plan.images.extend(images);
     clean_up_on_error(site, Box::pin(recreate(&step, image, nodes)).await).await?;
+    Box::pin(confirm_traffic(site)).await?;
     // An unfinished upgrade stays on record, and can still be rolled back.
     Ok(site.lab.record_applied_plan(&site.plan)?)
 }

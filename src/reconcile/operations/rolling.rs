@@ -21,7 +21,7 @@ use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::replace::{self, recreate};
 use crate::operations::{reconfiguration, recreation, rotate, upgrade};
 use crate::preflight::{self, Request};
-use crate::{Action, ReconcileError, lab_services};
+use crate::{Action, ReconcileError, confirm, lab_services};
 
 /// The losses and risks that the user accepts for one `up`.
 #[derive(Debug, Clone, Default)]
@@ -112,6 +112,9 @@ async fn carry_out(
         None => Box::pin(roll_out(site, image, &options.lost)).await?,
     };
     if options.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
+        outcome = Outcome::Changed;
+    }
+    if Box::pin(confirm(site)).await? == Outcome::Changed {
         outcome = Outcome::Changed;
     }
     site.lab.record_final_plan(&site.plan)?;

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::actions::addons;
 use crate::observe::state::{NodeObservation, ObservedState};
 use crate::observe::{ObserveTimeouts, observe};
-use crate::{Check, ReconcileError};
+use crate::{Check, ReconcileError, add_end_to_end_checks};
 
 /// The cluster at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -122,7 +122,10 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
         result = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
     }
     match result {
-        Ok(observed) => of(&site.plan, &observed),
+        Ok(mut observed) => {
+            add_end_to_end_checks(site, kubernetes, &mut observed).await;
+            of(&site.plan, &observed)
+        }
         Err(error) => silent(&error),
     }
 }

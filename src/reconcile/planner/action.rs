@@ -71,6 +71,8 @@ pub enum Action {
     Endpoint,
     /// Updates kubeadm's stored configuration, which gives joining nodes their version, names and flags.
     Configuration,
+    /// Creates kubeadm's binding that lets API servers use the kubelets' API.
+    KubeletAccess,
     /// Upgrades the node in place to the planned Kubernetes version. It stays cordoned until [`Self::Stay`].
     Upgrade(NodeName),
     /// Upgrades CoreDNS and kube-proxy to the planned version.
@@ -149,6 +151,7 @@ impl Action {
         Self::Repoint(_) => "repoint",
         Self::Endpoint => "endpoint",
         Self::Configuration => "configuration",
+        Self::KubeletAccess => "kubelet access",
         Self::Upgrade(_) => "upgrade",
         Self::Addons => "add-ons",
         Self::Kubeconfig(_) => "kubeconfig",
@@ -208,6 +211,7 @@ impl Action {
             | Self::Trust
             | Self::Endpoint
             | Self::Configuration
+            | Self::KubeletAccess
             | Self::Addons
             | Self::Settle
             | Self::InstallAddons
@@ -291,6 +295,9 @@ impl Action {
             }
             Self::Configuration => {
                 "update kubeadm's configuration from cluster.yaml, for joining nodes".to_owned()
+            }
+            Self::KubeletAccess => {
+                "create kubeadm's ClusterRoleBinding for `kubectl logs` and `exec`".to_owned()
             }
             Self::Upgrade(node) => {
                 format!("{node}: cordon, kubeadm upgrade, replace the kubelet")

@@ -194,7 +194,9 @@ impl ObservedState {
             }
             Action::Endpoint => self.api_mut().endpoint = Named::of(wanted),
             Action::Configuration => self.api_mut().told = KubeadmSettings::of(wanted).ok(),
+            Action::KubeletAccess => self.api_mut().lacks_kubelet_client_binding = false,
             Action::Upgrade(node) => {
+                self.guest_mut(node).control_plane = None;
                 if let Some(known) = self.node_mut(node) {
                     known.kubelet = wanted.kubernetes.tag();
                     known.leaving = Some(Leaving::Draining);

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use super::{Facts, Next, adopted, authority, endpoint, external, leave, peer, version};
+use super::{
+    Facts, Next, adopted, authority, endpoint, external, kubelet_access, leave, peer, version,
+};
 
 /// One step of the planner's reasoning.
 #[derive(Debug, Clone, Copy)]
@@ -14,7 +16,7 @@ pub(super) struct Rule {
 }
 
 /// Each rule depends on the state that the rules before it establish.
-const RULES: [Rule; 19] = [
+const RULES: [Rule; 20] = [
     Rule {
         name: "keep-endpoint",
         reason: "a cluster with several etcd members cannot give up its control plane endpoint",
@@ -94,6 +96,11 @@ const RULES: [Rule; 19] = [
         name: "switch-clients",
         reason: "cluster objects or workers do not use the planned endpoint",
         apply: endpoint::switch_clients,
+    },
+    Rule {
+        name: "kubelet-access",
+        reason: "API servers need a binding before kubelets accept their certificate",
+        apply: kubelet_access::bind,
     },
     Rule {
         name: "kubeadm-configuration",

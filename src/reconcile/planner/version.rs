@@ -53,15 +53,21 @@ pub(super) fn update_configuration(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// The next in-place upgrades: control-plane nodes one at a time, then `workers_at_once` workers at a time.
+/// The next in-place upgrades: control-plane nodes one at a time, then `workers_at_once` workers at a time. A node needs
+/// one while any of its components is older than the plan: a package upgrade may have replaced only its kubelet.
 pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
     if newer_version(facts).is_some() || facts.observed.keeps_versions {
         return Vec::new();
     }
     let outdated = facts.nodes().filter(|node| {
         let known = facts.api_node(&node.name);
-        let now = known.and_then(|known| KubernetesVersion::any(&known.kubelet));
-        now.is_some_and(|now| upgrade::is_in_place(facts.wanted, now))
+        let kubelet = known.and_then(|known| KubernetesVersion::any(&known.kubelet));
+        // A patch may keep a static pod at its version. The health checks report that.
+        let is_done = facts.observed.run.upgraded.contains(&node.name);
+        let guest = facts.guest(node).filter(|_| !is_done);
+        let versions = [kubelet, guest.and_then(|guest| guest.control_plane)];
+        let oldest = versions.into_iter().flatten().min();
+        oldest.is_some_and(|oldest| upgrade::is_in_place(facts.wanted, oldest))
     });
     let outdated: Vec<_> = outdated.collect();
     let workers = outdated.iter().all(|node| node.role == NodeRole::Worker);
@@ -90,4 +96,28 @@ pub(super) fn addons_are_outdated(facts: &Facts<'_>) -> bool {
         && recorded.all(stays)
         && api.nodes.iter().all(|node| node.kubelet == version)
         && !addons::outdated(facts.wanted, &api.addons).is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use regent_model::config::UpgradeStrategy;
+
+    use super::*;
+    use crate::fixture::{api, guest};
+    use crate::planner::fixture::{cluster, rounds};
+
+    #[test]
+    fn a_control_plane_is_upgraded_although_its_kubelet_is_already_new() {
+        let (mut plan, mut observed) = cluster(3, 1);
+        plan.upgrade = UpgradeStrategy::InPlace;
+        guest(&mut observed, "m1").control_plane = Some(plan.kubernetes);
+        for node in ["m2", "m3"] {
+            guest(&mut observed, node).control_plane = KubernetesVersion::any("1.36.3");
+        }
+        let proxy = "registry.k8s.io/kube-proxy:v1.36.3".to_owned();
+        api(&mut observed).addons = [("kube-proxy".to_owned(), proxy)].into();
+        let mut rounds = rounds(&plan, Some(&plan), &observed);
+        rounds.retain(|round| round != "settle" && !round.starts_with("stay"));
+        assert_eq!(rounds, ["upgrade m2", "upgrade m3", "add-ons"]);
+    }
 }

@@ -236,5 +236,15 @@ fn outdated(
         let known = nodes.get(name.as_str())?;
         Some((name, KubernetesVersion::any(&known.kubelet)?))
     });
-    versions.collect()
+    let mut versions: BTreeMap<_, _> = versions.collect();
+    // A package upgrade may have given a node the new kubelet, but not the new control plane.
+    if let Some(now) = recorded.filter(|now| now.kubernetes < wanted.kubernetes) {
+        let staying = now
+            .control_plane()
+            .filter(|it| wanted.node(&it.name).is_some());
+        for node in staying {
+            versions.entry(node.name.clone()).or_insert(now.kubernetes);
+        }
+    }
+    versions.into_iter().collect()
 }

@@ -16,8 +16,9 @@ found /var/lib/kubelet/config.yaml "$pem"
 if cd /etc/kubernetes 2>/dev/null; then
 	# shellcheck disable=SC2035 # The names are printed as they are, and never parsed as options.
 	found *.conf manifests/*.yaml
-	matches=$(grep -Ho -e '^ *server: .*' -e client-certificate-data: -e --initial-cluster-state=existing \
-		admin.conf super-admin.conf kubelet.conf manifests/etcd.yaml 2>/dev/null)
+	matches=$(grep -Ho -e '^ *server: .*' -e client-certificate-data: -e --initial-cluster-state=existing -e '^[ -]*image: .*' \
+		admin.conf super-admin.conf kubelet.conf manifests/etcd.yaml \
+		manifests/kube-apiserver.yaml manifests/kube-controller-manager.yaml manifests/kube-scheduler.yaml 2>/dev/null)
 	echo "$matches"
 	case $matches in
 	*kubelet.conf:client-certificate-data:*) openssl x509 -noout -checkend 0 -in "$pem" >/dev/null 2>&1 && echo pinned=yes ;;

@@ -13,13 +13,14 @@ use crate::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
 /// scenarios cover those for an external etcd and for add-ons with images.
-const ELSEWHERE: [&str; 15] = [
+const ELSEWHERE: [&str; 16] = [
     "add-ons",
     "configuration",
     "drain",
     "found etcd",
     "install add-ons",
     "join etcd",
+    "kubelet access",
     "labels",
     "reconfigure",
     "recover etcd",

@@ -8,6 +8,7 @@ use super::{assert_healthy, kill_when, on_cluster, on_threads, poll_every};
 use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::kubelets::{EXCLUDE_LB, TLS_BOOTSTRAP, mark, serves};
+use crate::fixture::assert_fails;
 
 fn node(bench: &Bench, name: &str) -> Value {
     mark(&bench.truth, &name.parse().unwrap());
@@ -130,11 +131,8 @@ fn serving_certificates_are_approved_only_for_the_names_of_the_node() {
         assert_eq!(bench.warnings(), [""; 0]);
 
         fs::write(&bootstrap, "kubernetes.default.svc").unwrap();
-        bench.replace("w1").await.unwrap();
+        let parts = ["kubectl logs", "tls: internal error", "csr-w1"];
+        assert_fails(bench.replace("w1").await, &parts);
         assert!(!serves(&bench.truth, "w1"));
-        let warnings = bench.warnings().join("\n");
-        for part in ["kubectl logs", "tls: internal error", "csr-w1"] {
-            assert!(warnings.contains(part), "{warnings}");
-        }
     });
 }

@@ -67,7 +67,9 @@ fn a_join_avoids_an_api_server_that_is_starting() {
     on_cluster(2, 1, async |bench| {
         let starting = bench.shared("starting-m1");
         fs::write(&starting, "").unwrap();
-        bench.replace("w1").await.unwrap();
+        bench.steps();
+        let has_joined = poll_every(10, || bench.steps().contains("join worker"));
+        kill_when(has_joined, bench.replace("w1")).await;
         fs::remove_file(starting).unwrap();
         assert_healthy(&bench, "a node joined by the second member").await;
     });

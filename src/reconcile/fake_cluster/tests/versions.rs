@@ -11,7 +11,9 @@ use serde_json::json;
 
 use super::{kill_when, on_threads, poll_every};
 use crate::fake_cluster::bench::Bench;
+use crate::fake_cluster::kubelets::LAST_WITHOUT_BINDING;
 use crate::fixture::{assert_contains, assert_fails};
+use crate::lookup::api_server;
 use crate::operations::upgrade;
 use crate::{Outcome, ReconcileError};
 
@@ -57,6 +59,24 @@ fn an_upgrade_recreates_every_node() {
         assert!(after.len() == 3 && after.iter().all(|member| !before.contains(member)));
         assert_is_of(&bench, &newer).await;
     });
+}
+
+/// The newer kubeadm issues a kubelet client certificate that needs a binding, which the older one has not created.
+#[test]
+fn api_servers_reach_the_kubelets_after_an_upgrade() {
+    for (strategy, control_plane) in [(UpgradeStrategy::InPlace, 1), (UpgradeStrategy::Replace, 3)]
+    {
+        on_threads(async || {
+            let (bench, newer) = before_the_newest(strategy, control_plane, 0).await;
+            let old = bench.truth.plan.kubernetes.tag();
+            fs::write(bench.shared(LAST_WITHOUT_BINDING), old).unwrap();
+            assert_eq!(bench.up().await.unwrap(), Outcome::Unchanged);
+            bench.up_to(&newer).await.unwrap();
+            let site = bench.site();
+            let m1 = api_server(&site, site.plan.control_plane().next().unwrap()).await;
+            m1.unwrap().reach_kubelet("m1").await.unwrap();
+        });
+    }
 }
 
 /// regent dies after m1 has left etcd, and then m2 loses power. m1 must come back recreated, with the add-ons' images,

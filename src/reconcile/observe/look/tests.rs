@@ -63,6 +63,9 @@ fn the_output_is_parsed_key_by_key() {
          archive=77ff\nimage=docker.io/library/app:1\nimage=sha256:11\n\
          admin.conf:    server: https://198.18.0.11:6443\nkubelet.conf:  server: https://198.18.0.21:6443\n\
          admin.conf:    server: https://198.18.0.12:6443\nadmin.conf:client-certificate-data:\n\
+         manifests/etcd.yaml:    image: registry.k8s.io/etcd:1.0.0\n\
+         manifests/kube-apiserver.yaml:    image: registry.k8s.io/kube-apiserver:v1.37.2\n\
+         manifests/kube-scheduler.yaml:  - image: 'registry.k8s.io/kube-scheduler:v1.36.3' # later\n\
          units=inactive active active inactive\n--- certificates\nca.crt\n{ca}front-proxy-ca.crt\n{other}"
         ),
         &node("m1"),
@@ -84,6 +87,7 @@ fn the_output_is_parsed_key_by_key() {
     assert_eq!(guest.kubeconfigs, named.into());
     assert_eq!(guest.sans, None);
     assert!(guest.kubeadm.data && guest.kubelet && !guest.kubeadm.busy);
+    assert_eq!(guest.control_plane.unwrap().tag(), "v1.36.3");
     assert_eq!(guest.containers.len(), 2);
     let mut archive = ImageArchive {
         file: "app.tar".into(),

@@ -212,6 +212,7 @@ impl Model {
             | Action::Connectivity
             | Action::Trust
             | Action::Configuration
+            | Action::KubeletAccess
             | Action::Label(_)
             | Action::Upgrade(_)
             | Action::Reconfigure(_)
