@@ -197,6 +197,10 @@ impl Fixture for Lab {
         self.run(&format!("snapshot restore {SAVED}")).map(drop)
     }
 
+    fn works(&self) -> Result {
+        self.works_if_it_exists()
+    }
+
     fn keep(mut self) -> Result<bool> {
         drop(self.mirror.take());
         let is_kept = self.outside.is_none();
@@ -246,6 +250,10 @@ impl HostedLab {
 }
 
 impl Fixture for HostedLab {
+    fn works(&self) -> Result {
+        self.lab.works()
+    }
+
     fn end(self) -> Result {
         self.lab.down()?;
         self.outside.end()

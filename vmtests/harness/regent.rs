@@ -218,6 +218,16 @@ pub trait Regent {
         })
     }
 
+    /// If there is a cluster, requires that it is healthy and that `kubectl logs` works on every node with a DNS pod.
+    fn works_if_it_exists(&self) -> Result {
+        if !self.output("kubeconfig --path")?.status.success() {
+            return Ok(());
+        }
+        self.is_healthy()?;
+        let logs = "kubectl logs --namespace=kube-system --selector=k8s-app=kube-dns --tail=20";
+        eventually(|| contains(self.run(logs)?, "CoreDNS"))
+    }
+
     /// Creates a ConfigMap, with retries. An attempt that was not acknowledged may have created it.
     fn store(&self, name: &str) -> Result {
         eventually(|| {

@@ -273,6 +273,10 @@ impl Regent for Servers {
 }
 
 impl Fixture for Servers {
+    fn works(&self) -> Result {
+        self.works_if_it_exists()
+    }
+
     fn keep(self) -> Result<bool> {
         println!(
             "        vmtests/rack/rack on {} server1 COMMAND",

@@ -4,7 +4,7 @@ use crate::runner::journey::{Journey, journey};
 use crate::scenarios::{
     access, addons, application, backup, bare_labs, basics, busy_host, checks, ci_examples,
     commands, egress, etcd, external_etcd, failover, failpoints, first_half_hour, first_verdict,
-    image_cache, import, keys, lifecycle, load, load_balancers, matrix, migration, mounts,
+    health, image_cache, import, keys, lifecycle, load, load_balancers, matrix, migration, mounts,
     operations, peer, platform, quorum, recovery, released, safety, settings, simulated_host,
     stop_and_start, tuning, versions, virtual_machines, workload_impact,
 };
@@ -103,6 +103,7 @@ pub fn recovery() -> Vec<Journey> {
             Long(platform::a_built_kube_proxy_leaves_upstreams_no_table),
             Long(platform::a_dead_backend_does_not_outlast_its_endpoint),
             Long(platform::a_node_reboots),
+            Long(health::a_blocked_path_is_named_with_its_api_server),
             Ci(recovery::damage_on_every_node_is_repaired, Repair),
             Long(recovery::lost_markers_keep_the_ca_and_the_data),
             Long(recovery::reset_and_deleted_nodes_rejoin),

@@ -5,8 +5,8 @@ use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{existing, stock_vm};
 use crate::scenarios::{
     application, baseline, basics, checks, egress, external_etcd, failover, failpoints,
-    first_half_hour, lifecycle, load_balancers, matrix, operations, quorum, remote_host, safety,
-    slowed_machines, tuning, versions, virtual_machines, workstation,
+    first_half_hour, health, lifecycle, load_balancers, matrix, operations, quorum, remote_host,
+    safety, slowed_machines, tuning, versions, virtual_machines, workstation,
 };
 
 /// Journeys of release checks alone. The others are steps of the long suite's journeys.
@@ -81,6 +81,7 @@ pub fn release_checks() -> Vec<Journey> {
             Release(versions::every_built_version_survives_a_failover, BuiltVersions).alone(),
             Release(versions::one_cluster_is_upgraded_through_every_built_version).alone(),
             Release(versions::an_upgrade_in_place_passes_under_load).alone(),
+            Release(health::one_up_repairs_the_logs_after_an_upgrade_by_221c9aa5),
             Release(versions::a_single_node_is_upgraded_in_place),
             Release(versions::a_version_that_does_not_start_is_rolled_back),
         },

@@ -54,6 +54,11 @@ pub trait Fixture: Sized {
         Ok(true)
     }
 
+    /// Checks that people can work with the cluster that the last step has left, if there is one.
+    fn works(&self) -> Result {
+        Ok(())
+    }
+
     /// Returns to the saved state.
     fn restore(&mut self) -> Result {
         Ok(())
@@ -174,7 +179,21 @@ impl Journey {
                 });
             }
         }
+        if !has_failed && !observer.is_interrupted() && (is_intact || !is_independent) {
+            has_failed = !observer.run(&self.last_step("the_cluster_works"), &mut || {
+                fixture.works()
+            });
+        }
         self.finish(fixture, has_failed, workspace, observer);
+    }
+
+    /// A step with which every journey ends.
+    const fn last_step(&self, name: &'static str) -> Step {
+        Step {
+            name,
+            is_alone: false,
+            ..self.fixture
+        }
     }
 
     fn finish(
@@ -195,11 +214,7 @@ impl Journey {
                 );
             }
         } else if !has_failed && !observer.is_interrupted() {
-            let step = Step {
-                name: "nothing_is_left",
-                is_alone: false,
-                ..self.fixture
-            };
+            let step = self.last_step("nothing_is_left");
             let mut fixture = Some(fixture);
             observer.run(&step, &mut || fixture.take().map_or(Ok(()), Fixture::end));
         }

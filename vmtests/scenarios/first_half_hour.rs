@@ -43,6 +43,10 @@ pub struct User {
 }
 
 impl Fixture for User {
+    fn works(&self) -> Result {
+        self.host.works()
+    }
+
     fn end(self) -> Result {
         drop((self.registry, self.upstream));
         self.host.end()

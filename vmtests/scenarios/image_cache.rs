@@ -27,6 +27,10 @@ pub struct World {
 }
 
 impl Fixture for World {
+    fn works(&self) -> Result {
+        self.host.works()
+    }
+
     fn end(self) -> Result {
         drop((self.public, self.private));
         self.host.end()

@@ -19,6 +19,7 @@ pub mod failpoints;
 pub mod faults;
 pub mod first_half_hour;
 pub mod first_verdict;
+pub mod health;
 pub mod image_cache;
 pub mod import;
 pub mod keys;

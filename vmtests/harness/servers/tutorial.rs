@@ -122,6 +122,12 @@ impl Servers {
             .map(drop)
     }
 
+    /// Installs a release's kubeadm and kubelet and restarts kubelet, as a package upgrade does.
+    pub fn upgrade_packages(&self, server: usize, version: &str) -> Result {
+        self.download(self.server(server), &programs(version)?)?;
+        self.tutorial(server, &["upgrade_packages"]).map(drop)
+    }
+
     /// Makes [`ENDPOINT_NAME`] resolve to this address on every server. regent does not edit a host node's /etc/hosts.
     pub fn name_the_endpoint(&self, address: &str) -> Result {
         self.on_all(&format!("echo '{address} {ENDPOINT_NAME}' >>/etc/hosts"))

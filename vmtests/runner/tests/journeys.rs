@@ -127,7 +127,7 @@ pub fn a_kept_journey_resumes_at_its_failure() -> Result {
     travel(Order::Sequential, &directory, true)?;
     equal(
         travel(Order::Sequential, &directory, true)?,
-        "created, first skipped, second, third, nothing_is_left",
+        "created, first skipped, second, third, the_cluster_works, nothing_is_left",
     )?;
     expect(!directory.path().join("example").exists(), "no workspace")
 }

@@ -3,6 +3,7 @@
 use super::{PROCESSES, add_two_more, adopt, is_of};
 use crate::harness::prelude::*;
 use crate::harness::rack::systems::{DEBIAN, WITH_APT};
+use crate::harness::regent::RECOVERED;
 use crate::harness::servers::{ENDPOINT_NAME, FIRST, OLDER_VERSION, SECOND, Servers, VERSION};
 use crate::harness::verdicts::has;
 
@@ -141,6 +142,14 @@ pub fn an_upgrade_that_would_break_a_node_is_refused(servers: &Servers) -> Resul
     servers.run("rollback")?;
     is_of(servers, OLDER_VERSION)?;
     equal(servers.on(1, PROCESSES)?, before)
+}
+
+/// The next step upgrades the control plane all the same.
+pub fn a_kubelet_that_is_ahead_of_the_control_plane_is_a_finding(servers: &Servers) -> Result {
+    servers.upgrade_packages(1, VERSION)?;
+    let skew = format!("does not support the newer kubelet {VERSION} on server1");
+    eventually_within(RECOVERED, || contains(servers.run("status")?, &skew))?;
+    servers.refuses("doctor --cluster", 1, &[&skew]).map(drop)
 }
 
 /// regent is killed twice on the way. The owner's NodePort range and both kubelets' `maxPods` survive.
