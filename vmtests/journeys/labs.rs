@@ -279,6 +279,7 @@ pub fn features() -> Vec<Journey> {
         journey! { "peer", 1 minutes, Sequential,
             Fixture(peer::kubelets_come_up_with_serving_certificates),
             Long(peer::a_recreated_node_keeps_annotations_and_cordon),
+            Long(peer::serving_certificates_follow_a_ca_rotation),
             Long(peer::new_masters_lack_the_label_that_their_peer_lacks),
         },
         journey! { "stopped", 1 minutes, Sequential,

@@ -42,6 +42,16 @@ pub fn a_recreated_node_keeps_annotations_and_cordon(lab: &Lab) -> Result {
     logs_work(lab, "w1")
 }
 
+/// metrics-server, for one, verifies kubelets against the cluster's CA.
+pub fn serving_certificates_follow_a_ca_rotation(lab: &Lab) -> Result {
+    const ASK: &str = "curl -sS --retry 10 --retry-delay 1 --retry-connrefused --cacert /etc/kubernetes/pki/ca.crt https://w1:10250/healthz";
+    for _step in 1..=2 {
+        lab.run("rotate ca")?;
+        equal(lab.ssh("m1", ASK)?.trim(), "Unauthorized")?;
+    }
+    Ok(())
+}
+
 pub fn new_masters_lack_the_label_that_their_peer_lacks(lab: &Lab) -> Result {
     lab.run(&format!("kubectl label node m1 {EXCLUDE_LB}-"))?;
     lab.edit("controlPlane: {count: 1}", "controlPlane: {count: 2}")?;

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use super::{assert_healthy, on_threads};
 use crate::fake_cluster::bench::Bench;
+use crate::fixture::assert_contains;
 use crate::{Outcome, rotate_authorities};
 
 const NODES: [&str; 3] = ["m1", "m2", "w1"];
@@ -69,6 +70,40 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
         );
     }
     assert_healthy(bench, "other authorities").await;
+}
+
+/// Otherwise metrics-server, and API servers that verify kubelets, would refuse them once the old CA is gone.
+#[test]
+fn a_kubelet_gets_its_own_serving_certificate_from_the_new_ca() {
+    const ISSUE: &str =
+        "openssl req -new -key apiserver.key -subj /O=system:nodes/CN=system:node:w1 \
+            -addext subjectAltName=DNS:w1,IP:192.0.2.1 |
+        openssl x509 -req -copy_extensions copyall -CA ca.crt -CAkey ca.key; cat apiserver.key";
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let pki = bench.disk("m1").join("etc/kubernetes/pki");
+        let shell = |script: &str| {
+            let mut shell = Command::new("sh");
+            let output = shell.args(["-ec", script]).current_dir(&pki).output();
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        let file = "var/lib/kubelet/pki/kubelet-server-current.pem";
+        let [of_m1, of_w1] = ["m1", "w1"].map(|node| bench.disk(node).join(file));
+        let old = shell(ISSUE);
+        fs::write(&of_w1, &old).unwrap();
+        // m1 claims to be w1.
+        fs::write(&of_m1, &old).unwrap();
+        for _step in 1..=2 {
+            rotate_authorities(&bench.site()).await.unwrap();
+            let trusted = fs::read(pki.join("ca.crt")).unwrap();
+            verify(&trusted, &fs::read(&of_w1).unwrap()).unwrap();
+        }
+        let names = shell(&format!(
+            "openssl x509 -noout -ext subjectAltName -in {of_w1}"
+        ));
+        assert_contains(&names, "DNS:w1, IP Address:192.0.2.1\n");
+        assert_eq!(fs::read_to_string(&of_m1).unwrap(), old);
+    });
 }
 
 /// Verified pairs of a CA and a certificate. Most kills change none of them.

@@ -61,8 +61,9 @@ const GENERATE: ScriptFile = script_file!("../../scripts/generate-next-cas.sh");
 const REISSUE: ScriptFile = script_file!("../../scripts/reissue-with-next-cas.sh");
 const REQUEST: ScriptFile = script_file!("../../scripts/request-same-certificate.sh");
 const SIGN_CLIENT: ScriptFile = script_file!("../../scripts/sign-client-with-next-ca.sh");
+const SIGN_SERVER: ScriptFile = script_file!("../../scripts/sign-kubelet-server-with-next-ca.sh");
 const INSTALL_FOR_KUBELET: ScriptFile =
-    script_file!("../../scripts/install-kubelet-client-certificate.sh");
+    script_file!("../../scripts/install-kubelet-certificate.sh");
 const STAGE: ScriptFile = script_file!("../../scripts/print-ca-rotation-stage.sh");
 
 /// Shell text that runs `script` under the node's rotation lock, with the function `follow` defined.
@@ -74,6 +75,9 @@ pub(super) fn locked(script: &str) -> String {
 
 /// The file with kubelet's client certificate and key.
 const KUBELET: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
+
+/// The file with kubelet's serving certificate and key, if it has requested one with `serverTLSBootstrap`.
+const KUBELET_SERVER: &str = "/var/lib/kubelet/pki/kubelet-server-current.pem";
 
 /// Restarts kubelet. Its pods keep running.
 pub(super) const RESTART_KUBELET: &str = "systemctl restart kubelet";
@@ -224,12 +228,38 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         let certificate = certificate.await?;
         let script = locked(&INSTALL_FOR_KUBELET.with([KUBELET, &certificate]));
         run_script(site, &node.name, script).await?;
+        reissue_serving_certificate(site, signer, node).await?;
         pass_failpoint("certify kubelet", node);
     }
     fetch_kubeconfig(site, &signer.name).await?;
     // The marker that `stage` reads.
     let shown = format!("touch {next}/shown");
     run_script(site, &signer.name, shown).await?;
+    Ok(())
+}
+
+/// Reissues a kubelet's serving certificate if the cluster's CA has issued it. Its kubelet would keep it until it expires.
+async fn reissue_serving_certificate(
+    site: &Site,
+    signer: &NodePlan,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    // The key stays on the node.
+    let print = format!(
+        "[ ! -e {KUBELET_SERVER} ] || sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' {KUBELET_SERVER}"
+    );
+    let old = run_script(site, &node.name, print).await?;
+    if old.is_empty() {
+        return Ok(());
+    }
+    let (current, next) = (site.plan.layout.ca(), next_directory(site) + "/ca");
+    let sign = SIGN_SERVER.with([&current, &next, node.name.as_str()]);
+    let signing = session(site, &signer.name)?.command(["sh", "-eu", "-c", &sign, "sign"]);
+    let new = signing.stdin(old).run().await?;
+    if !new.is_empty() {
+        let install = locked(&INSTALL_FOR_KUBELET.with([KUBELET_SERVER, &new]));
+        run_script(site, &node.name, install).await?;
+    }
     Ok(())
 }
 
