@@ -176,7 +176,8 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Result {
                     suspended resumed suspended stopped defined started suspended";
     let mut heard: Vec<&str> = Vec::new();
     eventually(|| {
-        heard.extend(std::iter::from_fn(|| Some(changes.try_recv().ok()?.change)));
+        let news = std::iter::from_fn(|| Some(changes.try_recv().ok()?.change));
+        heard.extend(news.map(|it| if it == "destroyed" { "stopped" } else { it }));
         // libvirt reports a destroyed container twice if it notices the exit before its own destroy call finishes.
         heard.dedup();
         let heard = heard.join(" ");

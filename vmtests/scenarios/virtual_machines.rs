@@ -193,7 +193,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Result {
         heard.extend(std::iter::from_fn(|| Some(changes.try_recv().ok()?.change)));
         // libvirt starts a machine paused and resumes it.
         heard.retain(|change| *change != "resumed");
-        let whole = heard == ["stopped", "started", "suspended", "shutdown", "stopped"];
+        let whole = heard == ["destroyed", "started", "suspended", "shutdown", "stopped"];
         expect(whole, format!("each change once, not {heard:?}"))
     })?;
 

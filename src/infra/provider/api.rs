@@ -207,6 +207,7 @@ pub struct DomainChange {
     /// The node.
     pub node: NodeName,
     /// libvirt's word: `defined`, `started`, `suspended`, `resumed`, `stopped`, `shutdown`, `crashed`, `undefined`.
+    /// A domain is `destroyed` instead of `stopped` if libvirt was asked to end it, or if its emulator was killed.
     pub change: &'static str,
     /// The domain's state that follows from it.
     pub state: DomainState,

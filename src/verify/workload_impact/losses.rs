@@ -102,7 +102,7 @@ pub(super) fn of_run(run: &RunRecord, events: &[Observation]) -> Vec<Loss> {
     }
     let start = run.phases.command.unwrap_or(fault);
     for (at, node, change) in changes().filter(|(at, ..)| *at >= start) {
-        let kills = matches!(change, "stopped" | "crashed");
+        let kills = matches!(change, "stopped" | "destroyed" | "crashed");
         let is_known = |loss: &Loss| {
             loss.node == node && loss.kills == kills && loss.from <= at && at <= loss.to
         };

@@ -91,12 +91,12 @@ unsafe extern "C" fn on_change(
     _connect: sys::virConnectPtr,
     domain: sys::virDomainPtr,
     event: c_int,
-    _detail: c_int,
+    detail: c_int,
     sink: *mut c_void,
 ) -> c_int {
     // SAFETY: the domain is valid for the time of the call, and so is its name.
     let name = unsafe { sys::virDomainGetName(domain) };
-    let Some((change, state)) = meaning(event) else {
+    let Some((change, state)) = meaning(event, detail) else {
         return 0;
     };
     if !name.is_null() {
@@ -115,14 +115,19 @@ unsafe extern "C" fn free(sink: *mut c_void) {
 }
 
 /// Returns libvirt's word for an event and the state that follows from it; none for events that say nothing new.
-fn meaning(event: c_int) -> Option<(&'static str, DomainState)> {
+fn meaning(event: c_int, detail: c_int) -> Option<(&'static str, DomainState)> {
+    let by_itself = matches!(
+        u32::try_from(detail),
+        Ok(sys::VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN | sys::VIR_DOMAIN_EVENT_STOPPED_CRASHED)
+    );
     Some(match u32::try_from(event).ok()? {
         sys::VIR_DOMAIN_EVENT_DEFINED => ("defined", DomainState::Off),
         sys::VIR_DOMAIN_EVENT_UNDEFINED => ("undefined", DomainState::Undefined),
         sys::VIR_DOMAIN_EVENT_STARTED => ("started", DomainState::Running),
         sys::VIR_DOMAIN_EVENT_SUSPENDED => ("suspended", DomainState::Paused),
         sys::VIR_DOMAIN_EVENT_RESUMED => ("resumed", DomainState::Running),
-        sys::VIR_DOMAIN_EVENT_STOPPED => ("stopped", DomainState::Off),
+        sys::VIR_DOMAIN_EVENT_STOPPED if by_itself => ("stopped", DomainState::Off),
+        sys::VIR_DOMAIN_EVENT_STOPPED => ("destroyed", DomainState::Off),
         sys::VIR_DOMAIN_EVENT_SHUTDOWN => ("shutdown", DomainState::Running),
         sys::VIR_DOMAIN_EVENT_CRASHED => ("crashed", DomainState::Off),
         _ => return None,
@@ -166,7 +171,7 @@ mod tests {
                 "started",
                 "suspended",
                 "resumed",
-                "stopped",
+                "destroyed",
                 "undefined"
             ]
         );
