@@ -18,14 +18,22 @@ pub const RESTART: &str = "restart-load-balancer";
 /// Its name in evidence, baselines and `matrix.json`. Commands and matrices accept it too.
 pub const RESTART_STORED: &str = "restart";
 
+/// Five requests of each probe, at the lowest rate.
+const SHORTEST_HOLD: Duration = Duration::from_secs(1);
+
 /// The in-cluster probes log their samples, and the kubelet keeps 50 MB of logs: about four and a half hours.
 const LONGEST_HOLD: Duration = Duration::from_secs(4 * 3600);
 
 /// Checks the time for which a fault is held.
 ///
 /// # Errors
-/// If the in-cluster samples from before the fault would be gone at its end, which makes a run void.
+/// If the probes could miss the fault, or the in-cluster samples from before it would be gone at its end.
 pub fn checked_hold(hold: Duration) -> Result<Duration, String> {
+    if hold < SHORTEST_HOLD {
+        return Err(
+            "a fault must be held for at least 1 s: the probes could miss a shorter one".to_owned(),
+        );
+    }
     match hold <= LONGEST_HOLD {
         true => Ok(hold),
         false => Err(

@@ -152,6 +152,7 @@ fn errors_name_the_file_and_the_cause() {
     }
     let long = "- {faults: [pause], targets: [any-worker], expect: returns, hold: 5h}";
     refused(long, "`hold: 5h`: a fault can be held for four hours");
+    refused(&long.replace("5h", "10ms"), "must be held for at least 1 s");
 }
 
 #[test]
