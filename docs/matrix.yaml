@@ -2,7 +2,7 @@
 # marked `short: true`, and `--matrix all` runs every row. Each fault in a row is injected on each of its targets.
 # docs/reference/matrices-and-baselines.md describes the keys.
 
-# The short matrix. The default hold of 30 s outlasts every timer that the loss of a control-plane node starts. A lost
+# The short matrix. The default hold of 30 s outlasts the control plane's leases. A lost
 # worker is held until its pods are Ready elsewhere.
 - faults: [power-cut]
   targets: [etcd-leader, any-worker]

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use regent_load::{Endpoint, Outcome, certificate};
 
 pub use self::workloads::{ClusterFinding, predict};
@@ -21,6 +21,8 @@ use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodSta
 use regent_infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 use regent_model::certificate::end_of_der;
 use regent_model::node_time;
+
+use crate::timers::NodeTimers;
 
 /// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -342,19 +344,9 @@ fn nodes(cluster: &Seen) -> State {
     }
 }
 
-/// A flag's value in seconds.
-fn seconds(cluster: &Seen, flag: &str) -> Option<i64> {
-    let mut flags = cluster.flags.iter();
-    let value = flags.find_map(|word| word.strip_prefix(flag)?.strip_prefix('='))?;
-    let parsed = value.parse().ok();
-    parsed.or_else(|| Some(value.parse::<SignedDuration>().ok()?.as_secs()))
-}
-
-/// The seconds until a lost node's pods are evicted: the grace period plus the toleration. Missing flags have
-/// Kubernetes' defaults.
+/// The seconds until a lost node's pods are evicted.
 fn eviction_seconds(cluster: &Seen) -> i64 {
-    seconds(cluster, "--node-monitor-grace-period").unwrap_or(50)
-        + seconds(cluster, "--default-unreachable-toleration-seconds").unwrap_or(300)
+    NodeTimers::of(&cluster.flags).eviction_s().into()
 }
 
 fn dns(cluster: &Seen) -> State {

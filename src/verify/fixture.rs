@@ -151,6 +151,7 @@ fn run() -> RunRecord {
         trouble: Vec::new(),
         after: Some(Vec::new()),
         workload: None,
+        timers: None,
         inside: ["m1", "m2", "m3", "w1", "w2"]
             .map(|node| node.parse().unwrap())
             .to_vec(),

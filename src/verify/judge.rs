@@ -16,6 +16,7 @@ use super::outage::{Window, answers, longest_hang};
 use super::recovery::{Recovery, recovery};
 use super::registers::{RegistersReport, registers};
 use super::sample::{Probe, Sample};
+use super::timers::unreached;
 use super::two_members::two_members;
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict};
 use super::workload_impact::{self, WorkloadBudgetCheck, WorkloadImpact};
@@ -133,6 +134,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         ledger,
         watch,
         registers,
+        unreached: unreached(run, &recovery),
         recovery,
         balancing: balancing(run, lane(Probe::NewConnection)),
         two_members: two_members(&evidence.events, lane(Probe::Write), run.phases),

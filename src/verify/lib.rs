@@ -48,6 +48,7 @@ mod spans;
 mod subject;
 mod summary;
 mod table;
+mod timers;
 mod two_members;
 mod verdict;
 mod workload;
@@ -102,6 +103,7 @@ pub use scenario::{RESTART, RESTART_STORED};
 pub use series::{Figure, Series, goes_on, is_bearable, series};
 pub use summary::brief;
 pub use summary::{headline, summary, went_through};
+pub use timers::{NodeTimers, UnreachedTimers};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};
 pub use workload_impact::{

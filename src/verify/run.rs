@@ -47,6 +47,7 @@ use super::operation::Operation;
 use super::precondition;
 use super::scenario::Scenario;
 use super::subject::subject;
+use super::timers::NodeTimers;
 use super::verdict::Verdict;
 use super::workload_impact::{Watches, WorkloadBudgets};
 use super::{kubeconfig, left, workload};
@@ -233,6 +234,7 @@ impl<'a> Run<'a> {
         let began = self.step("check");
         self.record.sick = precondition::failing(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
+        self.record.timers = NodeTimers::read(self.site).await;
         self.choose_rate().await;
         let staged = self.stage().await;
         if let Err(error) = &staged {
@@ -393,6 +395,7 @@ fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) 
         trouble: Vec::new(),
         after: None,
         workload: None,
+        timers: None,
         inside: Vec::new(),
         tester: Tester::default(),
         budgets_ms: limits(&site.plan.budgets),

@@ -65,8 +65,8 @@ pub struct Scenario {
 impl Scenario {
     /// A scenario with the default timing.
     ///
-    /// A hold of 30 s outlasts every timer that the loss of a control-plane node starts (leases and the `kubernetes`
-    /// Service: 15 s). A lost worker is held until its pods are Ready elsewhere, or well past their budget.
+    /// A hold of 30 s outlasts the control plane's leases and the `kubernetes` Service's (15 s); the verdict names longer
+    /// timers. A lost worker is held until its pods are Ready elsewhere, or well past their budget.
     pub fn new(fault: Fault) -> Self {
         let hold = match &fault {
             Fault::Node { .. } => 30,

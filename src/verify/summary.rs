@@ -106,6 +106,7 @@ pub fn brief(verdict: &Verdict) -> String {
         });
     let mut text = format!("{headline}\n\n{}", table.text());
     text.push_str(&applications(verdict, false));
+    text += &indented(unreached_timers(verdict));
     text += &indented(&verdict.reasons);
     if may_be_overloaded(verdict) {
         text.push_str(SATURATED_NOTE);
@@ -300,6 +301,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         tester.cpu_share * 100.0
     ));
     lines.extend(client_go::missing(verdict));
+    lines.extend(unreached_timers(verdict));
     if let Some(weakness) = &verdict.fault.weakness {
         lines.push(format!("note: {weakness}"));
     }
@@ -309,6 +311,10 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         ));
     }
     lines
+}
+
+fn unreached_timers(verdict: &Verdict) -> Option<String> {
+    Some(format!("note: {}", verdict.unreached.as_ref()?))
 }
 
 /// Describes the result of the command that ran during the fault; None without one.

@@ -21,6 +21,7 @@ use super::outage::{Answers, Latency, Lateness};
 use super::recovery::Recovery;
 use super::registers::RegistersReport;
 use super::sample::Probe;
+use super::timers::UnreachedTimers;
 use super::two_members::TwoMembers;
 use super::workload_impact::WorkloadImpact;
 
@@ -97,6 +98,9 @@ pub struct Verdict {
     pub registers: RegistersReport,
     /// The cluster's detection and recovery times.
     pub recovery: Recovery,
+    /// The cluster's timers that the fault did not outlast.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreached: Option<UnreachedTimers>,
     /// The reaction of an external load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancing: Option<Balancing>,

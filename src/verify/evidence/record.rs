@@ -14,6 +14,7 @@ use crate::observation::{Observation, Occurrence};
 use crate::operation::OperationRecord;
 use crate::sample::SLOW;
 use crate::scenario::Scenario;
+use crate::timers::NodeTimers;
 use crate::workload_impact::WorkloadBudgets;
 
 /// The start of every reason that an interrupt gives. Stored evidence has this text.
@@ -56,6 +57,9 @@ pub struct RunRecord {
     pub after: Option<Vec<String>>,
     /// The test pods whose rescheduling is measured when a worker is lost.
     pub workload: Option<Workload>,
+    /// The cluster's timers, if the fault lasts and hits a node with a kubelet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timers: Option<NodeTimers>,
     /// The nodes that have a probe pod.
     pub inside: Vec<NodeName>,
     /// The CPU use of the host and the probes.

@@ -8,6 +8,7 @@ use regent_load::Probes;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::node_time;
+use regent_model::plan::{NodePlan, NodeRole};
 
 use super::Run;
 use super::during::not_run;
@@ -17,6 +18,8 @@ use crate::left;
 use crate::observation::{Occurrence, Phase, RECREATED};
 use crate::operation::{Operation, in_brief};
 use crate::recovery::{hosts_pods, recovery};
+use crate::scenario::Fault;
+use crate::timers::NodeTimers;
 
 /// The interval between checks that the fault is still in effect. Each costs the loaded host one or two commands.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +57,7 @@ impl Run<'_> {
                 let empty = |node| !hosts_pods(&self.recorder.all(), node);
                 let nothing_moves = self.record.workload.is_some() && chosen.hit().any(empty);
                 self.record.choose(chosen, self.scenario, nothing_moves);
+                self.record.timers = self.started_timers();
                 if let Some(command) = self.during {
                     let command = in_brief(&command.scenario().target());
                     let during = format!(" during `{command}`");
@@ -123,6 +127,22 @@ impl Run<'_> {
             self.phase(Phase::Settle);
             self.pause(self.scenario.settle).await;
         }
+    }
+
+    /// The cluster's timers, as far as the chosen fault can start them.
+    fn started_timers(&self) -> Option<NodeTimers> {
+        let lasts = matches!(self.scenario.fault, Fault::Node { fault, .. } if fault.lasts());
+        let hit = || {
+            self.record
+                .fault
+                .hit()
+                .filter_map(|it| self.site.plan.node(it))
+        };
+        let mut timers = self.record.timers?;
+        if hit().all(|node| node.role != NodeRole::ControlPlane) {
+            timers.lease_s = 0;
+        }
+        (lasts && hit().any(NodePlan::joins)).then_some(timers)
     }
 
     /// The name of the step.
