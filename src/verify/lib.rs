@@ -95,7 +95,7 @@ pub use regent_load::{
 };
 use regent_load::{clock, history, sample};
 pub use registers::{RegistersReport, registers};
-pub use report::{Beside, Comparison, Difference, compare, compare_matrices, serve};
+pub use report::{Beside, Comparison, Difference, compare, compare_matrices, mark_repeated, serve};
 pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
 pub use run::{during_with_checks, run_with_checks};
 pub use scenario::{Fault, Scenario, Target, checked_hold};

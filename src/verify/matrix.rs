@@ -163,6 +163,7 @@ impl Matrix {
                 twin: row.twin.clone(),
                 short: row.short,
                 seen: None,
+                repeated: Vec::new(),
                 figures: None,
                 checks: Vec::new(),
                 workloads: None,

@@ -9,8 +9,9 @@ use regent_infra::fault;
 use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
 use regent_model::config::Limit;
+use regent_model::event::chain;
 use regent_model::node_time;
-use regent_verify::{self as verify, Operation, Ruling, Scenario};
+use regent_verify::{self as verify, Operation, Scenario};
 
 use super::{Options, Result, Run, VerificationError, target};
 use crate::ops::{CommandError, Session};
@@ -61,14 +62,15 @@ pub(in crate::ops) async fn fault(
     healing_on_interrupt(session, site, scenario, None, directory).await
 }
 
-/// Returns whether a run is void and is to be repeated, and then counts and announces that.
+/// Returns whether a void run is to be repeated, and then counts and announces that.
 pub(super) fn retries(session: &Session<'_>, options: &Options, run: &Run, used: &mut u32) -> bool {
-    if run.verdict.verdict != Ruling::Void || *used >= options.void_retries {
+    if *used >= options.void_retries {
         return false;
     }
     *used += 1;
-    // A CI system that collects every junit.xml must not count this run as failed. Its report stays.
-    let _ = std::fs::remove_file(run.directory.join("junit.xml"));
+    if let Err(error) = verify::mark_repeated(&run.verdict, &run.directory) {
+        session.events.warn(chain(&error));
+    }
     session.events.warn(format!(
         "{}; see {}/report.html; retry {used} of {}",
         verify::headline(&run.verdict),

@@ -65,7 +65,7 @@ where
         let mut retries = 0;
         while verify::goes_on(&measured.verdicts, times, request.measures()) {
             let run = request.run_next(session, &site, options, baseline, &mut measured).await?;
-            if run::retries(session, options, &run, &mut retries) {
+            if run.verdict.verdict == Ruling::Void && run::retries(session, options, &run, &mut retries) {
                 continue;
             }
             retries = 0;

@@ -40,6 +40,9 @@ pub struct Cell {
     /// The result, once the cell has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Seen>,
+    /// The void runs before that result.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repeated: Vec<Seen>,
     /// The measurements, once the cell has a run that is not void.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
@@ -136,7 +139,9 @@ impl Cell {
                 .any(|one| one.budget == Budget::PodsElsewhere);
             reasons.extend(self.too_short().filter(|_| !moves));
         }
-        self.seen = Some(seen);
+        let earlier = self.seen.replace(seen);
+        self.repeated
+            .extend(earlier.filter(|it| matches!(it, Seen::Void { .. })));
         self.figures = Figures::of(verdict, took);
         self.checks = CheckFigures::of(verdict);
         let impact = self.figures.and(verdict.workloads.as_ref());

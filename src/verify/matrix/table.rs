@@ -23,9 +23,13 @@ impl Matrix {
                 true => String::new(),
                 false => format!("; checks: {}", escape(&cell.check_words())),
             };
+            let attempt = match cell.repeated.len() {
+                0 => String::new(),
+                repeated => format!(" at attempt {}", repeated + 1),
+            };
             let _ = writeln!(
                 text,
-                "| `{what}` | `{}` | {}{checks}{workloads} | {outage} | {p50} | {p95} |",
+                "| `{what}` | `{}` | {}{attempt}{checks}{workloads} | {outage} | {p50} | {p95} |",
                 cell.target,
                 cell.word()
             );

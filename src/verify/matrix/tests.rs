@@ -321,6 +321,20 @@ fn a_matrix_has_a_test_case_for_each_cell() {
 }
 
 #[test]
+fn every_attempt_of_a_cell_is_in_junit_and_in_the_table() {
+    let mut matrix = crate::fixture::matrix_of("faults: [pause], targets: [m2], expect: survives");
+    let void = crate::fixture::judged(|evidence| evidence.run.proofs.clear());
+    let passed = crate::fixture::judged(|_| {});
+    for verdict in [&void, &void, &passed] {
+        matrix.cells[0].note(verdict, Duration::ZERO);
+    }
+    let junit = report::of_matrix(&matrix).unwrap();
+    assert_contains(&junit, r#"tests="3" failures="0" skipped="2""#);
+    assert_contains(&junit, "void, and repeated: the fault did not take effect");
+    assert_contains(&matrix.markdown(), "survives at attempt 3");
+}
+
+#[test]
 fn a_matrix_of_a_newer_format_is_not_resumed() {
     let directory = &TempDir::new();
     let mut matrix = filled();

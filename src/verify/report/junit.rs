@@ -1,9 +1,12 @@
 //! Formats a verdict or a matrix as JUnit XML, for CI systems.
 
+use camino::Utf8Path;
 use regent_model::xml::{self, XmlError};
 use serde::Serialize;
 
 use super::svg::is_invalid_in_xml;
+use crate::error::VerifyError;
+use crate::evidence::write_file;
 use crate::verdict::{Ruling, Verdict};
 use crate::{Cell, Matrix, Seen};
 
@@ -108,8 +111,30 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
     document(suite)
 }
 
-/// Returns one test case for each cell of a matrix. A cell fails if it is worse than expected or void. It is skipped if
-/// it does not apply to the cluster or has not run yet.
+/// Rewrites the `junit.xml` of a run that is repeated, so that a CI system shows the attempt but does not count it as failed.
+pub fn mark_repeated(verdict: &Verdict, directory: &Utf8Path) -> Result<(), VerifyError> {
+    let class = format!("regent.{}", verdict.cluster);
+    let case = Case::repeated(class, &verdict.fault.words, &verdict.run, &verdict.reasons);
+    let text = document(Suite::of(verdict.run.clone(), vec![case]))?;
+    Ok(write_file(directory, "junit.xml", &text)?)
+}
+
+impl Case {
+    /// A void run that another one has replaced. It has a name of its own, because CI systems keep one result for each.
+    fn repeated(class: String, name: &str, run: &str, reasons: &[String]) -> Self {
+        let message = format!("void, and repeated: {}", reasons.join("; "));
+        Self {
+            class,
+            name: format!("{name} (attempt {run})"),
+            time: None,
+            failure: None,
+            skipped: Some(Message { message }),
+        }
+    }
+}
+
+/// Returns one test case for each cell of a matrix, after one for each of its repeated runs. A cell fails if it is
+/// worse than expected or void. It is skipped if it does not apply to the cluster or has not run yet.
 pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
     let case = |cell: &Cell| {
         let message = match cell.reasons() {
@@ -130,7 +155,16 @@ pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
             skipped,
         }
     };
-    let cases = matrix.cells.iter().map(case).collect();
+    let mut cases = Vec::new();
+    for cell in &matrix.cells {
+        let last = case(cell);
+        for seen in &cell.repeated {
+            if let Seen::Void { run, reasons } = seen {
+                cases.push(Case::repeated(last.class.clone(), &last.name, run, reasons));
+            }
+        }
+        cases.push(last);
+    }
     document(Suite::of("matrix".to_owned(), cases))
 }
 

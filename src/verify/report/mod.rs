@@ -17,6 +17,7 @@ mod svg;
 mod workloads;
 
 pub use compare::{Beside, Comparison, Difference, compare, compare_matrices};
+pub use junit::mark_repeated;
 pub(super) use junit::of_matrix;
 pub(super) use page::{fill_in, write};
 pub use serve::serve;

@@ -69,6 +69,15 @@ fn junit_of_every_ruling() {
 }
 
 #[test]
+fn a_repeated_run_stays_in_junit_without_failing() {
+    let (directory, verdict) = (&crate::fixture::TempDir::new(), judge(&void()));
+    super::mark_repeated(&verdict, directory).unwrap();
+    let junit = std::fs::read_to_string(directory.join("junit.xml")).unwrap();
+    assert_contains(&junit, r#"tests="1" failures="0" skipped="1""#);
+    assert_contains(&junit, &verdict.reasons[0]);
+}
+
+#[test]
 fn terminal_output() {
     snapshot("brief-pass.txt", &brief(&judge(&evidence())));
     snapshot("brief-fail.txt", &brief(&judge(&failed())));

@@ -114,6 +114,7 @@ impl Runner<'_> {
             let unobservable = session.checks()?.unobservable(&site.plan, &scenario);
             if let Some(why) = why.or(unobservable) {
                 self.matrix.cells[index].seen = Some(Seen::Missing(why));
+                self.save()?;
             } else {
                 let mut is_due = true;
                 while is_due {
@@ -123,10 +124,10 @@ impl Runner<'_> {
                     let run = self
                         .run_cell(session, &site, index, scenario.clone(), &mut previous)
                         .await?;
+                    self.save()?;
                     is_due = self.repeats(session, index, &run);
                 }
             }
-            self.save()?;
             events.note(format!("{label}: {}", self.matrix.cells[index].word()));
             if self.commands[index].is_some() && done + 1 < indices.len() {
                 // The next cell runs on the cluster as the command has left it.
