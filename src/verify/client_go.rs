@@ -33,6 +33,9 @@ const BUDGETS: [Budget; 3] = [
     Budget::TimeWithoutLeader,
 ];
 
+/// client-go drops a silent connection after 45 s, and must then list again.
+const PATIENCE_MS: f64 = 50_000.0;
+
 /// The longest explanation for a missing measurement, which may quote the cluster.
 pub(super) const MAX_REASON: usize = 800;
 
@@ -151,15 +154,43 @@ fn worst(figures: &[ClientGoFigure], hit: bool) -> Option<&ClientGoFigure> {
 }
 
 impl ClientGoReport {
-    /// Returns the measurement in milliseconds for each budget that applies to the fault; None if it did not end.
-    pub(super) fn costs(&self) -> impl Iterator<Item = (Budget, Option<f64>)> {
+    /// Returns the worst figure for each budget that applies to the fault.
+    pub(super) fn worst_figures(&self) -> impl Iterator<Item = (Budget, &ClientGoFigure)> {
         let figures = [
             worst(&self.informers, false),
             worst(&self.informers, true),
             self.elections.iter().max_by(|a, b| a.order(b)),
         ];
         let both = BUDGETS.into_iter().zip(figures);
-        both.filter_map(|(budget, figure)| Some((budget, figure?.measured_ms())))
+        both.filter_map(|(budget, figure)| Some((budget, figure?)))
+    }
+
+    /// Returns the measurement in milliseconds for each budget that applies to the fault; None if it did not end.
+    pub(super) fn costs(&self) -> impl Iterator<Item = (Budget, Option<f64>)> {
+        let figures = self.worst_figures();
+        figures.map(|(budget, figure)| (budget, figure.measured_ms()))
+    }
+
+    /// Whether a client has not recovered, and client-go's timers have yet to run out.
+    pub(super) fn is_recovering(&self) -> bool {
+        let mut figures = self.informers.iter().chain(&self.elections);
+        figures.any(|figure| !figure.ended && figure.length_ms <= PATIENCE_MS)
+    }
+
+    /// Describes the clients without a budget that had not recovered at the end, although client-go's timers had run out.
+    pub(super) fn unrecovered(&self, run: &RunRecord) -> Vec<String> {
+        let stuck = self.worst_figures().filter(|(budget, figure)| {
+            !run.budgets_ms.contains_key(budget) && !figure.ended && figure.length_ms > PATIENCE_MS
+        });
+        let words = |(budget, figure): (Budget, &ClientGoFigure)| {
+            let (client, state) = match budget {
+                Budget::TimeWithoutLeader => ("controller", "without a leader"),
+                _ => ("informer", "stale"),
+            };
+            let (server, length) = (&figure.server, length(figure));
+            format!("the client-go {client} on {server} did not recover: {state} for {length}")
+        };
+        stuck.map(words).collect()
     }
 
     /// Compares the measurements with the budgets that the run has.

@@ -129,6 +129,7 @@ fn run() -> RunRecord {
             weakness: Some("the page cache survives".to_owned()),
             half_open: false,
             stills_api_server: false,
+            pods: Vec::new(),
         },
         operation: None,
         during: Vec::new(),

@@ -106,14 +106,19 @@ impl Injector<'_> {
         let none = || InjectError::NoTarget(target.clone());
         let holders = reconcile::endpoint_holders(self.site).await;
         let leader = self.etcd.view().await.leader().cloned();
-        let (hit, object) = match target {
+        let (hit, object, pods) = match target {
             Target::NodeOf(object) => {
                 let located = locate(self.site, object, Duration::ZERO).await?;
-                (vec![located.node], format!(", with {}", located.what))
+                (
+                    vec![located.node],
+                    format!(", with {}", located.what),
+                    located.pods,
+                )
             }
             _ => (
                 self.resolve(target, &holders, leader.as_ref()).await,
                 String::new(),
+                Vec::new(),
             ),
         };
         let (node, others) = hit.split_first().ok_or_else(none)?;
@@ -134,6 +139,7 @@ impl Injector<'_> {
                 == fault::Fault::Within(Impairment::ComponentPause(Component::ApiServer)),
             node: Some(node.clone()),
             others: others.to_vec(),
+            pods,
             weakness: weakness.map(str::to_owned),
             ..FaultRecord::of(scenario, descriptions.join(", ") + &object)
         })

@@ -73,10 +73,16 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     void.splice(first..first, checks.void.iter().cloned().map(Reason::Check));
     let workloads = workload_impact::of_run(evidence);
     let unmeasured = workloads.iter().flat_map(WorkloadImpact::unmeasured);
-    void.extend(workload_reasons(unmeasured, Reason::Recorded));
+    void.extend(unmeasured.map(Reason::Recorded));
     let exceeded = workloads.iter().flat_map(WorkloadImpact::exceeded);
     void.extend(client_go::unmeasured(run, client_go.as_ref()).map(Reason::Recorded));
+    // client-go's timers start again when an outage of the API ends.
+    let api_held = budgets.iter().all(|it| it.held);
+    let clients = client_go.iter().filter(|_| api_held);
+    let unrecovered = workloads.iter().flat_map(WorkloadImpact::failures).cloned();
+    let unrecovered = unrecovered.chain(clients.flat_map(|report| report.unrecovered(run)));
     let missed = [
+        unrecovered.map(Reason::Unrecovered).collect(),
         checks.missed.iter().cloned().map(Reason::Check).collect(),
         missed_budgets(evidence, &ledger, &budgets, &views),
         workload_reasons(exceeded, Reason::WorkloadBudget),

@@ -14,6 +14,7 @@ mod reduce;
 mod services;
 mod text;
 mod timeline;
+mod unrecovered;
 mod volumes;
 mod watch;
 
@@ -59,17 +60,18 @@ pub(super) fn so_far(
         // Servers send no lifecycle events, so only the API shows what a command did to them.
         lost = losses::with_inferred(lost, &timeline);
     }
-    Some(analyse(&timeline, &lost, &run.workload_budgets))
+    Some(analyse(&timeline, &lost, Some(run)))
 }
 
 /// Returns the impact from `start` on, where only the API shows which nodes were lost.
 pub(super) fn of_probe(lines: &[Line], start: Moment) -> WorkloadImpact {
     let timeline = Timeline::new(lines, start, start);
     let lost = losses::with_inferred(Vec::new(), &timeline);
-    analyse(&timeline, &lost, &WorkloadBudgets::default())
+    analyse(&timeline, &lost, None)
 }
 
-fn analyse(timeline: &Timeline<'_>, lost: &[Loss], budgets: &WorkloadBudgets) -> WorkloadImpact {
+/// Only a `run` has budgets, and things that must recover.
+fn analyse(timeline: &Timeline<'_>, lost: &[Loss], run: Option<&RunRecord>) -> WorkloadImpact {
     let lost = losses::by_node(lost);
     let downtimes = pods::downtimes(timeline, &lost);
     let services = services::all(timeline, &lost, &downtimes);
@@ -89,9 +91,14 @@ fn analyse(timeline: &Timeline<'_>, lost: &[Loss], budgets: &WorkloadBudgets) ->
         volumes: volumes::stuck(timeline, &lost),
         unobserved: timeline.periods(&timeline.unobserved()),
         unreadable: timeline.unreadable(),
-        budgets: Vec::new(),
+        ..WorkloadImpact::default()
     };
-    impact.budgets = budgets.check(&impact, &services, timeline);
+    if let Some(run) = run {
+        let of_target = services.backed_by(&run.fault.pods, timeline);
+        let budgets = &run.workload_budgets;
+        impact.budgets = budgets.check(&impact, &services, &of_target, timeline);
+        impact.unrecovered = unrecovered::all(run, &impact, timeline, &downtimes);
+    }
     impact
 }
 

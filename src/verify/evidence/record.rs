@@ -158,6 +158,9 @@ pub struct FaultRecord {
     /// Whether an API server is frozen on a node that keeps running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stills_api_server: bool,
+    /// The pods that a `pod:` target selected on the node, as `namespace/name`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pods: Vec<String>,
 }
 
 impl FaultRecord {
@@ -172,6 +175,7 @@ impl FaultRecord {
             weakness: None,
             half_open: false,
             stills_api_server: false,
+            pods: Vec::new(),
         }
     }
 

@@ -86,6 +86,8 @@ pub(crate) enum Reason {
         ready: String,
         at: Offset,
     },
+    /// A Service, pod, Lease or client that had not recovered at the end, in words.
+    Unrecovered(String),
     #[display("the final quorum read did not complete, so no write is verified")]
     NoFinalRead,
     #[display("etcd was not read directly at the end, so no write is verified")]
@@ -159,6 +161,7 @@ impl Reason {
             Self::BystanderNotReady { .. } => ReasonKind::BystanderNotReady,
             Self::BusyHost { .. } | Self::StalledHost { .. } => ReasonKind::BusyHost,
             Self::PodsNotRecovered(_)
+            | Self::Unrecovered(_)
             | Self::NotRecovered(_)
             | Self::RecoveryNotChecked
             | Self::NoFinalRead

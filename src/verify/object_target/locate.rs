@@ -41,6 +41,8 @@ pub struct Located {
     pub node: NodeName,
     /// The object on it, such as `pod shop/db-0`.
     pub(crate) what: String,
+    /// The selected pods on it, as `namespace/name`.
+    pub(crate) pods: Vec<String>,
 }
 
 /// A node's name as the API has it, or why there is none.
@@ -50,6 +52,7 @@ type Found = Result<Placement, String>;
 struct Placement {
     node: String,
     what: String,
+    pods: Vec<String>,
     /// False for a pod that runs but is not Ready.
     ready: bool,
 }
@@ -88,12 +91,15 @@ pub async fn locate(
         }
         node_time::sleep(POLL_INTERVAL).await;
     };
-    let Placement { node, what, .. } = found.map_err(failed)?.map_err(no_node)?;
+    let Placement {
+        node, what, pods, ..
+    } = found.map_err(failed)?.map_err(no_node)?;
     let mut nodes = site.plan.nodes.iter();
     match nodes.find(|planned| planned.name.as_str() == node) {
         Some(planned) => Ok(Located {
             node: planned.name.clone(),
             what: printable(&what, 400),
+            pods,
         }),
         None => Err(no_node(format!(
             "{what} is on {node}, which cluster.yaml does not list"
@@ -133,14 +139,15 @@ fn choose(pods: &[PlacedPod]) -> Found {
             }
         });
     };
-    let names = there.iter().map(|pod| pod.to_string());
-    let first = names.min().unwrap_or_default();
+    let names = Vec::from_iter(there.iter().map(|pod| pod.to_string()));
+    let first = names.iter().min().cloned().unwrap_or_default();
     Ok(Placement {
         node: (*node).to_owned(),
         what: match there.len() - 1 {
             0 => format!("pod {first}"),
             more => format!("pod {first} and {more} more"),
         },
+        pods: names,
         ready: ready(there) > 0,
     })
 }
@@ -157,6 +164,7 @@ async fn of_lease(api: &Kubernetes, target: &ObjectTarget) -> Result<Found, Kube
     let held_on = |node: String| Placement {
         node,
         what: format!("holder of Lease {namespace}/{name}"),
+        pods: Vec::new(),
         ready: true,
     };
     for host in holder_names(&lease) {

@@ -1,11 +1,18 @@
 //! Runs the client-go probe. Without a budget for it, a run goes on if the probe cannot start.
 
+use std::time::{Duration, Instant};
+
 use regent_model::event::chain;
+use regent_model::node_time;
 use regent_model::text::printable;
 
-use super::{Run, StageError};
-use crate::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement};
+use super::{RECOVERY_TIMEOUT, Run, StageError};
+use crate::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement, report};
+use crate::evidence::Evidence;
 use crate::history::Write;
+
+/// The interval between two reads of the log of a probe that has not recovered.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
     pub(super) fn client_go_pods(&self) -> Pods<'_> {
@@ -41,6 +48,24 @@ impl Run<'_> {
         }
         self.without_client_go = Some(why);
         Ok(())
+    }
+
+    /// Extends the probe's records until every client has recovered or has outlasted its timers. Returns whether that
+    /// needed a wait.
+    pub(super) async fn await_client_go_recovery(&self, evidence: &mut Evidence) -> bool {
+        let (began, mut has_waited) = (Instant::now(), false);
+        while report(evidence).is_some_and(|it| it.is_recovering())
+            && node_time::since(began) < RECOVERY_TIMEOUT
+            && !self.site.interrupt.is_cancelled()
+        {
+            if !std::mem::replace(&mut has_waited, true) {
+                let note = "a client-go informer or controller has not recovered yet; waiting up to a minute";
+                self.site.events.note(note);
+            }
+            self.pause(CHECK_INTERVAL).await;
+            evidence.optional.client_go = self.client_go_records(&evidence.history.writes).await;
+        }
+        has_waited
     }
 
     /// Returns the lines of `client-go.jsonl`. The pods' logs are deleted with the load's namespace.

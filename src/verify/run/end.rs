@@ -10,7 +10,7 @@ use regent_model::event::chain;
 use super::{FinalData, Run};
 use crate::clock::Moment;
 use crate::error::VerifyError;
-use crate::evidence::{Evidence, OptionalFiles};
+use crate::evidence::{Evidence, INTERRUPTED, OptionalFiles};
 use crate::history::{History, Kept, Stored};
 use crate::judge::judge;
 use crate::verdict::{Ruling, Verdict};
@@ -61,8 +61,8 @@ impl Run<'_> {
         (recording, held): (Recording, FinalData),
         out: &Utf8Path,
     ) -> Result<Verdict, VerifyError> {
-        let evidence = Evidence {
-            run: self.record,
+        let mut evidence = Evidence {
+            run: self.record.clone(),
             samples: recording.samples,
             events: self.recorder.all(),
             history: History {
@@ -77,7 +77,15 @@ impl Run<'_> {
             },
         };
         evidence.write(out)?;
-        let verdict = judge(&evidence);
+        let mut verdict = judge(&evidence);
+        // A run must not pass with an outage whose end it has not seen.
+        if verdict.verdict == Ruling::Pass && self.await_client_go_recovery(&mut evidence).await {
+            if self.site.interrupt.is_cancelled() {
+                evidence.run.void(INTERRUPTED);
+            }
+            evidence.write(out)?;
+            verdict = judge(&evidence);
+        }
         report::write(&evidence, &verdict, out)?;
         let site = self.left.as_ref().unwrap_or(self.site);
         if verdict.verdict != Ruling::Pass

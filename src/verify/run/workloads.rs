@@ -28,17 +28,14 @@ impl Run<'_> {
         missing.is_empty().then_some(watches)
     }
 
-    /// Returns the recording. An application may start more slowly than its node, so this first waits for the user's
-    /// Services: for a minute, or until the longest budget has passed.
+    /// Returns the recording. An application may start more slowly than its node, so this first waits for what
+    /// must recover: for a minute, or until the longest budget has passed.
     pub(super) async fn workloads(&self, watches: Watches) -> Vec<Line> {
         let (record, began) = (&self.record, Instant::now());
         let (budget, now) = (record.workload_budgets.longest(), self.recorder.clock.now());
         let spent = now.since(record.phases.origin());
         let of_budget = budget.unwrap_or_default().saturating_sub(spent);
-        let timeout = match record.phases.heal.is_some() {
-            true => of_budget.max(RECOVERY_TIMEOUT),
-            false => of_budget,
-        };
+        let timeout = of_budget.max(RECOVERY_TIMEOUT);
         loop {
             let lines = watches.lines();
             let is_over = node_time::since(began) >= timeout || self.site.interrupt.is_cancelled();

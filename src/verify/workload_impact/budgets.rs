@@ -1,6 +1,6 @@
 //! The budgets for the user's workloads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use regent_model::config::{Budgets, Limit, ServiceBudgets};
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::findings::{Period, ServiceImpact, WorkloadImpact};
 use super::line::Kind;
 use super::services::Services;
-use super::shown;
 use super::timeline::Timeline;
+use super::{is_system, shown};
 use crate::clock::millis;
 use crate::summary::{length, seconds};
 
@@ -18,6 +18,10 @@ const SERVICE_OUTAGE: &str = "serviceOutage";
 const SERVICES: &str = "services";
 const LEASE_UNHELD: &str = "leaseUnheld";
 const CONTAINER_RESTARTS: &str = "containerRestarts";
+
+/// The default budget for the Services of a `pod:` target. It is enough for an application's own failover, and less than
+/// Kubernetes needs to notice a lost node.
+const TARGET_OUTAGE: Limit = Limit(Duration::from_secs(15));
 
 /// The resources that a Service's outage is derived from.
 const OF_SERVICES: [Kind; 3] = [Kind::Services, Kind::EndpointSlices, Kind::Pods];
@@ -51,6 +55,9 @@ pub struct WorkloadBudgetCheck {
     /// Why nothing could be measured, which makes the run void.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmeasured: Option<String>,
+    /// Whether `cluster.yaml` does not set it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_default: bool,
 }
 
 /// An object, and its measurement if that ended.
@@ -85,6 +92,7 @@ impl WorkloadBudgets {
         &self,
         impact: &WorkloadImpact,
         services: &Services<'_>,
+        of_target: &BTreeSet<String>,
         timeline: &Timeline<'_>,
     ) -> Vec<WorkloadBudgetCheck> {
         let incomplete = |kinds: &[Kind]| kinds.iter().find_map(|it| timeline.incomplete(*it));
@@ -107,7 +115,14 @@ impl WorkloadBudgets {
             let check = worst(SERVICE_OUTAGE, millis(limit.0), own.collect(), why);
             checks.push(check.unless_unseen(limited, &gaps));
         }
-        for (name, limit) in named {
+        let has_budget = |name: &String| {
+            named.contains_key(name) || (self.service_outage.is_some() && !is_system(name))
+        };
+        let by_default = of_target.iter().filter(|name| !has_budget(name));
+        for (name, limit) in named
+            .iter()
+            .chain(by_default.map(|it| (it, &TARGET_OUTAGE)))
+        {
             let why = incomplete(&OF_SERVICES).or_else(|| match name.as_str() {
                 name if services.measured.contains(name) => None,
                 name if services.never_reachable.contains(name) => {
@@ -116,7 +131,8 @@ impl WorkloadBudgets {
                 _ => Some(WorkloadBudgetCheck::NO_SUCH_SERVICE.to_owned()),
             });
             let ms = by_name.get(name).copied().unwrap_or(Some(0.0));
-            let check = worst(SERVICES, millis(limit.0), vec![(name, ms)], why);
+            let mut check = worst(SERVICES, millis(limit.0), vec![(name, ms)], why);
+            check.by_default = !named.contains_key(name);
             let limited = impact.services.iter().filter(|it| it.name == *name);
             checks.push(check.unless_unseen(limited, &gaps));
         }
@@ -164,6 +180,7 @@ fn worst(
         measured,
         held: measured.is_some_and(|measured| measured <= limit),
         unmeasured,
+        by_default: false,
     }
 }
 
@@ -242,6 +259,10 @@ impl WorkloadBudgetCheck {
         let (title, result) = (self.title(), self.result());
         (!self.held).then(|| match self.unmeasured {
             Some(_) => format!("{title} (budgets.{}) was {result}", self.key),
+            None if self.by_default => format!(
+                "{title}: {result}, the budget is {} unless budgets.{SERVICES} sets another",
+                self.limit_text()
+            ),
             None => format!("{title}: {result}, the budget is {}", self.limit_text()),
         })
     }
@@ -254,10 +275,20 @@ impl WorkloadImpact {
         checks.filter(|check| !check.held && check.unmeasured.is_none())
     }
 
-    /// The budgets that could not be measured.
-    pub(crate) fn unmeasured(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
-        let checks = self.budgets.iter();
-        checks.filter(|check| check.unmeasured.is_some())
+    /// What did not recover, if the recording is complete enough to show that.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &String> {
+        let unrecovered = self.unrecovered.iter();
+        unrecovered.filter(|_| self.unreadable.is_empty())
+    }
+
+    /// Says which budgets could not be measured, and whether a recovery may have been missed.
+    pub(crate) fn unmeasured(&self) -> impl Iterator<Item = String> {
+        let budgets = self.budgets.iter().filter(|it| it.unmeasured.is_some());
+        let unknown = self.unrecovered.first().zip(self.unreadable.first());
+        let unknown = unknown.map(|(what, why)| format!("{what}, as far as is known: {why}"));
+        budgets
+            .filter_map(WorkloadBudgetCheck::failure)
+            .chain(unknown)
     }
 
     /// The end of the last period that counts against a budget on time.
@@ -270,9 +301,8 @@ impl WorkloadImpact {
         Some(periods.last()?.to_ms)
     }
 
-    /// Whether one of the user's Services, or an object with a budget, has not recovered yet.
+    /// Whether something that must recover has not done so yet.
     pub(crate) fn is_recovering(&self) -> bool {
-        let mut own = self.services.iter().filter(|it| !it.system && !it.deleted);
-        own.any(|it| !it.recovered) || self.exceeded().any(|it| it.measured.is_none())
+        !self.unrecovered.is_empty() || self.exceeded().any(|it| it.measured.is_none())
     }
 }

@@ -30,8 +30,11 @@ pub struct WorkloadImpact {
     pub unobserved: Vec<Period>,
     /// Why resources could not be watched, one sentence each.
     pub unreadable: Vec<String>,
-    /// The budgets that `cluster.yaml` sets for workloads.
+    /// The budgets that `cluster.yaml` sets for workloads, and those of a target's Services.
     pub budgets: Vec<WorkloadBudgetCheck>,
+    /// The Services, target pods and Leases that had to recover and did not, one sentence each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unrecovered: Vec<String>,
 }
 
 /// Numbers of objects outside the system namespaces.

@@ -115,6 +115,61 @@ pub(crate) fn out_unobserved(budgets: &str) -> Evidence {
     with_budgets(budgets, lines)
 }
 
+/// The Service's only pod is on m2, and is evicted at 35 s.
+fn eviction() -> Vec<Line> {
+    vec![
+        line(0, "default/a", State::Pod(pod("a", "m2"))),
+        slice(0, &[("default/a", "m2", true)]),
+        slice(30, &[]),
+        line(35, "default/a", State::Deleted(Kind::Pods)),
+    ]
+}
+
+/// A run in which nothing replaces the Service's evicted pod.
+pub(crate) fn evicted() -> Evidence {
+    run_with(eviction())
+}
+
+/// A run in which a pod on w1 takes over the Service after 10 s.
+pub(crate) fn replaced() -> Evidence {
+    let mut lines = eviction();
+    lines.retain(|line| line.at != at(30));
+    lines.push(line(20, "default/b", State::Pod(pod("b", "w1"))));
+    lines.push(slice(20, &[("default/b", "w1", true)]));
+    run_with(lines)
+}
+
+/// A run in which the Service's only pod, on w1, belongs to `owner` and exits with 0 after 20 s.
+pub(crate) fn completed(owner: &str) -> Evidence {
+    let running = Pod {
+        owner: owner.to_owned(),
+        ..pod("a", "w1")
+    };
+    let ended = Pod {
+        phase: Phase::Succeeded,
+        ready: false,
+        ..running.clone()
+    };
+    run_with(vec![
+        line(0, "default/a", State::Pod(running)),
+        slice(0, &[("default/a", "w1", true)]),
+        line(30, "default/a", State::Pod(ended)),
+        slice(30, &[]),
+    ])
+}
+
+/// Like [`evicted`], for a pod that is in no Service.
+pub(crate) fn bare_pod() -> Evidence {
+    let mut lines = eviction();
+    lines.retain(|line| line.name == "default/a");
+    run_with(lines)
+}
+
+/// A run in which nobody takes over `default/leader`.
+pub(crate) fn abandoned_lease() -> Evidence {
+    run_with(vec![lease(0, 9, "a")])
+}
+
 /// Breaks the watch of EndpointSlices for the 5 s in which it notices the loss of its API server.
 pub(crate) fn lose_api_server(evidence: &mut Evidence) {
     let gap = gap(Kind::EndpointSlices, 9, 14);

@@ -24,6 +24,19 @@ impl Services<'_> {
         self.measured.iter().filter(|it| !is_system(it)).count()
     }
 
+    /// The Services that had one of these pods as an endpoint when the disruption started.
+    pub(super) fn backed_by(&self, pods: &[String], timeline: &Timeline<'_>) -> BTreeSet<String> {
+        let (start, mut found) = (timeline.window.0, BTreeSet::new());
+        for (name, versions) in &timeline.slices {
+            let slice = versions.iter().find(|it| it.from <= start && start < it.to);
+            let slice = slice.map(|version| version.state);
+            let own = slice.filter(|it| it.endpoints.iter().any(|it| pods.contains(&it.pod)));
+            found.extend(own.map(|slice| format!("{}/{}", namespace_of(name), slice.service)));
+        }
+        found.retain(|name| self.measured.contains(name.as_str()));
+        found
+    }
+
     pub(super) fn never_reachable_of_user(&self) -> Vec<String> {
         let own = self.never_reachable.iter().filter(|it| !is_system(it));
         own.map(|name| shown(name)).collect()

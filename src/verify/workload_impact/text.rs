@@ -192,7 +192,7 @@ impl WorkloadImpact {
 }
 
 impl ServiceImpact {
-    fn is_down(&self) -> bool {
+    pub(super) fn is_down(&self) -> bool {
         !self.recovered && !self.deleted
     }
 

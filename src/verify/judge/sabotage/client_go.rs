@@ -111,12 +111,16 @@ fn each_client_go_budget_notices_its_sabotage() {
 }
 
 #[test]
-fn without_a_budget_client_go_changes_no_verdict() {
+fn without_a_budget_only_a_client_that_outlasts_its_timers_fails_a_run() {
     let good = with_client_go();
     for (name, spoil, ..) in SABOTAGES {
         let mut evidence = good.clone();
         spoil(&mut evidence);
-        assert_eq!(judge(&evidence).verdict, Ruling::Pass, "{name}");
+        let verdict = judge(&evidence);
+        match name.ends_with("never reconnects") {
+            true => assert_ruling(&verdict, Ruling::Fail, "informer on m2 did not recover"),
+            false => assert_eq!(verdict.verdict, Ruling::Pass, "{name}"),
+        }
     }
 }
 

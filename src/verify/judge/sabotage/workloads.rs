@@ -1,12 +1,14 @@
-//! Sabotage of the user's workloads: it changes the verdict only where a budget is set.
+//! Sabotage of the user's workloads: what does not recover fails any run, and an outage that ends needs a budget to.
 
 use crate::evidence::{Evidence, EvidenceError};
 use crate::fixture::{TempDir, assert_contains};
 use crate::judge::{ReasonKind, judge};
 use crate::matrix::Grade;
 use crate::verdict::Ruling;
+use crate::workload_impact::fixture::{abandoned_lease, completed, rename};
 use crate::workload_impact::fixture::{
-    affected, forget_from, lose_api, lose_api_server, out_unobserved, refuse_slices,
+    affected, bare_pod, evicted, forget_from, lose_api, lose_api_server, out_unobserved,
+    refuse_slices, replaced,
 };
 
 fn is(evidence: &Evidence, ruling: Ruling, reason: &str) {
@@ -57,6 +59,65 @@ fn a_service_that_does_not_recover_exceeds_any_budget() {
     let mut evidence = affected("serviceOutage: 1h");
     forget_from(&mut evidence, 45);
     is(&evidence, Ruling::Fail, "no end (worst: default/shop)");
+}
+
+#[test]
+fn a_service_that_does_not_recover_fails_a_run_without_budgets() {
+    for namespace in ["default", "kube-system"] {
+        let mut evidence = evicted();
+        rename(&mut evidence, "default/", &format!("{namespace}/"));
+        let reason = format!("Service {namespace}/shop did not recover");
+        is(&evidence, Ruling::Fail, &reason);
+        assert_eq!(super::grade(&judge(&evidence)), Grade::NeedsHelp);
+    }
+    // Nobody knows how it ended.
+    let mut evidence = evicted();
+    lose_api(&mut evidence, 55);
+    is(&evidence, Ruling::Void, "the API was unavailable");
+}
+
+#[test]
+fn the_service_of_a_job_may_end_with_it() {
+    is(&completed("Job/report"), Ruling::Pass, "");
+    let reason = "Service default/shop did not recover";
+    is(&completed("Deployment/shop"), Ruling::Fail, reason);
+}
+
+fn aimed_at_the_pod(mut evidence: Evidence) -> Evidence {
+    evidence.run.fault.pods = vec!["default/a".to_owned()];
+    evidence
+}
+
+#[test]
+fn the_services_of_a_target_pod_have_a_budget_unless_the_file_sets_one() {
+    let reason = "outage of Service default/shop: 40.00 s, the budget is 15 s";
+    is(&aimed_at_the_pod(affected("")), Ruling::Fail, reason);
+    for budgets in ["serviceOutage: 40s", "services: {default/shop: 40s}"] {
+        is(&aimed_at_the_pod(affected(budgets)), Ruling::Pass, "");
+    }
+    is(&aimed_at_the_pod(replaced()), Ruling::Pass, "");
+}
+
+#[test]
+fn a_target_pod_without_a_service_must_come_back_too() {
+    is(&bare_pod(), Ruling::Pass, "");
+    let reason = "pod default/a did not recover";
+    is(&aimed_at_the_pod(bare_pod()), Ruling::Fail, reason);
+}
+
+#[test]
+fn the_lease_of_a_target_or_of_the_control_plane_must_be_held_again() {
+    let mut evidence = abandoned_lease();
+    is(&evidence, Ruling::Pass, "");
+    "lease:default/leader".clone_into(&mut evidence.run.fault.target);
+    is(&evidence, Ruling::Fail, "Lease default/leader did not");
+    let mut evidence = abandoned_lease();
+    rename(
+        &mut evidence,
+        "default/leader",
+        "kube-system/kube-scheduler",
+    );
+    is(&evidence, Ruling::Fail, "kube-scheduler did not recover");
 }
 
 #[test]
