@@ -20,7 +20,7 @@ use super::sample::Sample;
 use super::subject::digest;
 
 pub(super) use optional::OptionalFiles;
-pub(super) use record::INTERRUPTED;
+pub(super) use record::{CLOCK_JUMPED, INTERRUPTED, LOG_UNREAD};
 pub use record::{FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload};
 
 /// The format of `run.json`.

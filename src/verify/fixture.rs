@@ -56,7 +56,7 @@ pub(super) fn evidence() -> Evidence {
     GOOD.clone()
 }
 
-/// Adds measurements of a host that is stalled in these milliseconds after the fault, and calm otherwise.
+/// Adds measurements of a host that other processes overload in these milliseconds after the fault, and calm otherwise.
 pub(super) fn stall_host(evidence: &mut Evidence, stalls: &[Range<u64>]) {
     let sample = |turn: u64| {
         let start = Moment(turn * 250 * MS);
@@ -66,6 +66,7 @@ pub(super) fn stall_host(evidence: &mut Evidence, stalls: &[Range<u64>]) {
             start,
             end: Moment(start.0 + 250 * MS),
             busy: if is_stalled { 1.0 } else { 0.5 },
+            others: Some(if is_stalled { 0.8 } else { 0.25 }),
             stolen: 0.0,
             pressure: Some(if is_stalled { 0.98 } else { 0.2 }),
             late: 0.01,
@@ -160,6 +161,7 @@ fn run() -> RunRecord {
             cpu_share: 0.031,
             stolen_share: 0.0,
             busy_share: Some(0.62),
+            nodes_have_priority: false,
         },
         cluster_dns_failures: Default::default(),
         workload_budgets: super::WorkloadBudgets::default(),

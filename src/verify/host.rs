@@ -6,13 +6,16 @@ mod monitor;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Moment;
-use crate::spans::Spans;
 
 pub(crate) use cpu::busy_during;
 pub(crate) use monitor::Monitor;
 
 /// The CPU pressure from which the host counts as stalled.
 const STALLING_PRESSURE: f64 = 0.75;
+
+/// The share of the CPUs from which other processes count as a cause of that pressure. regent itself and the kernel
+/// took up to 0.12 beside a lab that saturated two cores, and busy loops beside a booting node at least 0.26.
+const STALLING_OTHERS: f64 = 0.2;
 
 /// The stolen share that stalls it. A shared host that is half idle often shows 20 %, and its cluster does not suffer.
 const STALLING_STEAL: f64 = 0.4;
@@ -29,6 +32,9 @@ pub(crate) struct HostSample {
     pub(crate) end: Moment,
     /// The share of CPU time that was not idle.
     pub(crate) busy: f64,
+    /// The share of CPU time that went to anything but the lab's nodes. None if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) others: Option<f64>,
     /// The share of CPU time that the hypervisor withheld.
     pub(crate) stolen: f64,
     /// The share of the time in which tasks waited for a CPU. None if the nodes do not depend on this host's speed.
@@ -40,17 +46,26 @@ pub(crate) struct HostSample {
 }
 
 impl HostSample {
-    pub(crate) fn is_stalled(&self) -> bool {
+    /// Whether tasks waited for the CPUs, whoever kept them busy.
+    pub(crate) fn is_saturated(&self) -> bool {
         self.pressure.is_some_and(|it| it >= STALLING_PRESSURE)
-            || self.stolen >= STALLING_STEAL
-            || self.late >= STALLING_LATENESS
     }
-}
 
-/// Returns the times at which the host was stalled.
-pub(crate) fn stalls(samples: &[HostSample]) -> Spans {
-    let stalled = samples.iter().filter(|sample| sample.is_stalled());
-    stalled.map(|sample| (sample.start, sample.end)).collect()
+    /// Whether the whole host was held up, which no priority on it prevents.
+    pub(crate) fn is_held_up(&self) -> bool {
+        self.stolen >= STALLING_STEAL || self.late >= STALLING_LATENESS
+    }
+
+    /// Whether something outside the cluster slowed the host.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let by_others = self.others.is_none_or(|it| it >= STALLING_OTHERS);
+        self.is_held_up() || (self.is_saturated() && by_others)
+    }
+
+    /// The share of CPU time that the lab's nodes used, as far as that is known.
+    pub(crate) fn of_nodes(&self) -> f64 {
+        self.others.map_or(0.0, |others| self.busy - others)
+    }
 }
 
 /// Returns the mean of a share over time. None without samples.

@@ -58,7 +58,6 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let mut budgets = budget_checks(run, &all_samples, &views, &inside, &recovery);
     budgets.extend(client_go.iter().flat_map(|report| report.checks(run)));
 
-    let elsewhere = bystanders(evidence);
     let checks = checks::measure(&evidence.optional.checks, run.phases, run.is_interrupted());
     let mut broken = integrity_violations(&ledger, &watch, &registers);
     broken.extend(checks.lost.iter().cloned().map(Reason::LostRecords));
@@ -75,6 +74,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let unmeasured = workloads.iter().flat_map(WorkloadImpact::unmeasured);
     void.extend(unmeasured.map(Reason::Recorded));
     let exceeded = workloads.iter().flat_map(WorkloadImpact::exceeded);
+    let exceeded = exceeded.filter_map(WorkloadBudgetCheck::failure);
     void.extend(client_go::unmeasured(run, client_go.as_ref()).map(Reason::Recorded));
     // client-go's timers start again when an outage of the API ends.
     let api_held = budgets.iter().all(|it| it.held);
@@ -82,29 +82,45 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let unrecovered = workloads.iter().flat_map(WorkloadImpact::failures).cloned();
     let unrecovered = unrecovered.chain(clients.flat_map(|report| report.unrecovered(run)));
     let missed = [
+        stopped_nodes(evidence),
         unrecovered.map(Reason::Unrecovered).collect(),
         checks.missed.iter().cloned().map(Reason::Check).collect(),
         missed_budgets(evidence, &ledger, &budgets, &views),
-        workload_reasons(exceeded, Reason::WorkloadBudget),
+        exceeded.map(Reason::WorkloadBudget).collect(),
         inside::too_many(run, &inside),
         inside::not_recovered(evidence),
-        elsewhere,
+        bystanders(evidence),
     ]
     .concat();
-    // Lost data fails any run, even a void one. Every other violation, including an expired watch, counts only in a
-    // valid run.
+    let doubt = void::doubt(run, &void).max(checks.failed_before.then_some(Doubt::Invalid));
+    let measured = Measured {
+        checks: &checks.reports,
+        client_go: client_go.as_ref(),
+        workloads: workloads.as_ref(),
+    };
+    let stalled = (!missed.is_empty()).then(|| StalledHost::of(evidence, doubt, measured));
+    let stalled = stalled.flatten();
+    let outage_without_stalls_ms = stalled.as_ref().and_then(|it| it.longest_left_ms(&missed));
+    let explanation = stalled.filter(|it| it.explains_all(&missed));
+    // Lost data fails any run, even a void one. Every other violation, including an expired watch, needs exact times.
     let is_data_lost = !checks.lost.is_empty()
         || !integrity_violations(&ledger, &watch.in_place(), &registers).is_empty();
-    let (verdict, reasons) = if is_data_lost || (void.is_empty() && !broken.is_empty()) {
-        (Ruling::Fail, [broken, void, missed].concat())
-    } else if !void.is_empty() {
-        (Ruling::Void, void)
-    } else if missed.is_empty() {
+    let is_broken = is_data_lost || (doubt < Some(Doubt::Inexact) && !broken.is_empty());
+    let is_missed = doubt < Some(Doubt::Invalid) && !missed.is_empty() && explanation.is_none();
+    let (verdict, reasons) = if is_broken || is_missed {
+        let void = void.into_iter().map(Box::new).map(Reason::Unmeasured);
+        (Ruling::Fail, [broken, missed, void.collect()].concat())
+    } else if void.is_empty() && missed.is_empty() {
         (Ruling::Pass, Vec::new())
-    } else if let Some(stalled) = stalled_host::explanation(evidence, &missed) {
-        (Ruling::Void, [vec![stalled], missed].concat())
+    } else if run.phases.fault.is_none() || run.is_interrupted() {
+        // The run was not carried out, so what it lacks says nothing.
+        (Ruling::Void, void)
     } else {
-        (Ruling::Fail, missed)
+        let stalled = explanation.and_then(|it| it.reason);
+        (
+            Ruling::Void,
+            [void, Vec::from_iter(stalled), missed].concat(),
+        )
     };
     let mut fault = run.fault.clone();
     if let Some(unseen) = inside::unseen(evidence) {
@@ -146,17 +162,10 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         two_members: two_members(&evidence.events, lane(Probe::Write), run.phases),
         checks: checks.reports,
         budgets,
+        outage_without_stalls_ms,
         events: evidence.events.clone(),
         subject: run.subject.clone(),
     }
-}
-
-fn workload_reasons<'a>(
-    checks: impl Iterator<Item = &'a WorkloadBudgetCheck>,
-    reason: fn(String) -> Reason,
-) -> Vec<Reason> {
-    let failures = checks.filter_map(WorkloadBudgetCheck::failure);
-    failures.map(reason).collect()
 }
 
 /// Turns a verdict that is void only because of a busy host into the failure that it would otherwise be. None for any
@@ -342,6 +351,7 @@ fn missed_budgets(
 mod inside;
 mod reason;
 mod stalled_host;
+mod stalls;
 mod surroundings;
 mod view;
 mod void;
@@ -349,8 +359,9 @@ mod void;
 pub(super) use inside::{counted, over, without};
 pub use reason::ReasonKind;
 pub(super) use reason::texts;
-use reason::{Reason, Violation, Void};
-use surroundings::{bystanders, failed, not_recovered};
+use reason::{Doubt, Reason, Violation, Void};
+use stalled_host::{Measured, StalledHost};
+use surroundings::{bystanders, failed, not_recovered, stopped_nodes};
 use view::View;
 use void::void_reasons;
 

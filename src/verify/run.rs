@@ -20,6 +20,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 pub use self::pace::lasting_rate_hz;
+use regent_infra::host::priority::Priority;
 use regent_infra::site::Site;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 use regent_model::event::{Event, chain};
@@ -230,7 +231,8 @@ impl<'a> Run<'a> {
 
     /// Runs every step up to the final read. Returns the recording and the final data.
     async fn perform(&mut self) -> Result<(Recording, FinalData), VerifyError> {
-        let _priority = self.raise_priority();
+        let priority = self.raise_priority();
+        self.record.tester.nodes_have_priority = priority.as_ref().is_some_and(Priority::is_raised);
         let began = self.step("check");
         self.record.sick = precondition::failing(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
@@ -327,6 +329,7 @@ impl<'a> Run<'a> {
             cpu_share: recording.cpu_share,
             stolen_share: host::mean(&host, |it| it.stolen).unwrap_or(0.0),
             busy_share: host::mean(&host, |it| it.busy),
+            ..self.record.tester
         };
         let optional = OptionalFiles {
             checks,

@@ -51,6 +51,11 @@ impl Spans {
         self.0.is_empty()
     }
 
+    pub(crate) fn contains(&self, at: Moment) -> bool {
+        let next = self.0.get(self.0.partition_point(|span| span.1 <= at));
+        next.is_some_and(|span| span.0 <= at)
+    }
+
     pub(crate) fn total(&self) -> Duration {
         self.iter().map(|(from, to)| to.since(from)).sum()
     }

@@ -112,6 +112,10 @@ pub struct Verdict {
     pub checks: Vec<CheckReport>,
     /// The budgets that apply to this fault.
     pub budgets: Vec<BudgetCheck>,
+    /// If this host was stalled, and the run missed nothing else: the longest outage that exceeds its budget even without
+    /// the requests that the stall explains.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage_without_stalls_ms: Option<f64>,
     /// Every observed event.
     pub events: Vec<Observation>,
     /// The versions and hashes of the cluster under test.
@@ -127,11 +131,9 @@ impl Verdict {
         })
     }
 
-    /// Returns how many nodes became NotReady although the fault did not hit them.
-    pub(super) fn bystanders_not_ready(&self) -> usize {
-        self.kinds()
-            .filter(|kind| *kind == ReasonKind::BystanderNotReady)
-            .count()
+    /// Returns the number of reasons in a category.
+    pub(super) fn count(&self, kind: ReasonKind) -> usize {
+        self.kinds().filter(|it| *it == kind).count()
     }
 
     /// The resolution of a probe's figures in milliseconds.

@@ -17,7 +17,7 @@ use crate::scenarios::released;
 /// FIRST-FAIL. Each run is the first of a new cluster, and is not repeated.
 pub fn count_first_verdicts(lab: &Lab) -> Result {
     lab.write("")?;
-    count("the first run of a new cluster", |_| {
+    count("the first run of a new cluster", has_not_failed, |_| {
         lab.run("up")?;
         let output = lab.output("--json verify")?;
         lab.down().map(|()| output)
@@ -79,20 +79,26 @@ pub fn time_verify_beside_the_release(lab: &Lab) -> Result {
 
 /// BUSY-LOOPS. The loops also run during the retries.
 pub fn count_verdicts_beside_busy_loops(lab: &Lab) -> Result {
-    count("a healthy cluster beside busy loops", |run| {
-        beside_busy_loops(lab, "verify --retry-void 2", run, 40)
-    })
+    count(
+        "a healthy cluster beside busy loops",
+        has_not_failed,
+        |run| beside_busy_loops(lab, "verify --retry-void 2", run, 40),
+    )
 }
 
 /// The only load balancer stands still for 5 s, in the middle of a default run's hold.
 pub fn count_verdicts_of_a_planted_outage(lab: &Lab) -> Result {
     const OUTAGE: &str = "sleep 30; pkill -STOP haproxy; sleep 5; pkill -CONT haproxy";
-    count("an outage of 5 s beside busy loops", |run| {
-        let outage = Background::start(lab.command(&ssh_line("lb1", OUTAGE))?)?;
-        let verdict = beside_busy_loops(lab, "verify", run, 30)?;
-        let outage = outage.finish()?;
-        expect(outage.status.success(), printed(&outage)).map(|()| verdict)
-    })
+    count(
+        "an outage of 5 s beside busy loops",
+        is_not_excused,
+        |run| {
+            let outage = Background::start(lab.command(&ssh_line("lb1", OUTAGE))?)?;
+            let verdict = beside_busy_loops(lab, "verify", run, 30)?;
+            let outage = outage.finish()?;
+            expect(outage.status.success(), printed(&outage)).map(|()| verdict)
+        },
+    )
 }
 
 /// Four to eight loops start within the first `seconds` of the command. The seed chooses both for each `run`.
@@ -108,13 +114,28 @@ fn beside_busy_loops(lab: &Lab, line: &str, run: usize, seconds: u64) -> Result<
     verify.finish()
 }
 
-/// Prints each run's headline, and then how often each ruling came.
-fn count(name: &str, verify: impl Fn(usize) -> Result<Output>) -> Result {
+fn has_not_failed(verdict: &Value) -> bool {
+    verdict["verdict"] != "fail"
+}
+
+/// Loops that start just before the fault may still spoil the baseline, which makes a run void.
+fn is_not_excused(verdict: &Value) -> bool {
+    verdict["verdict"] != "pass" && verdict["reason_kinds"][0] != "busy_host"
+}
+
+/// Prints each run's headline, and then how often each ruling came. Fails at the end unless every verdict `is_right`.
+fn count(
+    name: &str,
+    is_right: fn(&Value) -> bool,
+    verify: impl Fn(usize) -> Result<Output>,
+) -> Result {
     let (mut rulings, mut retries) = (BTreeMap::<String, usize>::new(), 0);
+    let mut wrong = 0;
     for run in 0..runs() {
         let output = verify(run)?;
         let verdict = last_line(&String::from_utf8_lossy(&output.stdout))?;
         *rulings.entry(verdict["verdict"].to_string()).or_default() += 1;
+        wrong += usize::from(!is_right(&verdict));
         retries += printed(&output).matches("; retry ").count();
         println!(
             "        {}",
@@ -128,5 +149,5 @@ fn count(name: &str, verify: impl Fn(usize) -> Result<Output>) -> Result {
         "| {name} | {} | {retries} retries |",
         Vec::from_iter(rulings).join(", ")
     );
-    Ok(())
+    expect(wrong == 0, format_args!("no wrong verdict, not {wrong}"))
 }

@@ -7,13 +7,18 @@ use crate::harness::verdicts::has;
 
 const SHORT_RUN: &str = "verify --fault packet-loss --percent 5 --target w1 --hold 2";
 
-/// BUSY-LOOPS. No cluster meets this budget, so only the host decides between `void` and `fail`.
+/// BUSY-LOOPS. No cluster meets this budget, so only the host decides between `void` and `fail`. But no load on the host
+/// explains an outage that lasts as long as the fault.
 pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
     lab.write(&(nodes(1, 1) + "budgets: {hangingRequests: 1ms}\n"))?;
     lab.run("up")?;
-    for (is_busy, ruling, retries) in [(false, "fail", 0), (true, "void", 1)] {
+    for (run, is_busy, ruling, retries) in [
+        (SHORT_RUN, false, "fail", 0),
+        (SHORT_RUN, true, "void", 1),
+        ("verify --target lb1 --hold 5", true, "fail", 0),
+    ] {
         let spinners = is_busy.then(Spinners::start);
-        let output = lab.output(&format!("--json {SHORT_RUN} --retry-void 1"))?;
+        let output = lab.output(&format!("--json {run} --retry-void 1"))?;
         drop(spinners);
         let verdict = last_line(&String::from_utf8_lossy(&output.stdout))?;
         has(&verdict, &json!({ "verdict": ruling }))?;

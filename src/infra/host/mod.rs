@@ -2,6 +2,7 @@
 
 pub(crate) mod bridge_filter;
 pub(crate) mod cgroup;
+pub mod cpu_time;
 pub(crate) mod cpu_weight;
 pub mod directories;
 pub(crate) mod links;

@@ -17,7 +17,7 @@ const NICE: i32 = -15;
 /// The priority lasts until this is dropped. After SIGKILL the weight stays until the next measurement, or the last lab's end.
 #[derive(Debug)]
 pub struct Priority {
-    _groups: Vec<RaisedGroup>,
+    groups: Vec<RaisedGroup>,
     previous_nice: i32,
 }
 
@@ -28,9 +28,17 @@ impl Priority {
         let previous_nice = getpriority_process(None).unwrap_or(0);
         set_nice(NICE.min(previous_nice));
         Self {
-            _groups: groups.filter_map(RaisedGroup::new).collect(),
+            groups: groups.filter_map(RaisedGroup::new).collect(),
             previous_nice,
         }
+    }
+
+    /// Whether the containers have the higher weight.
+    pub fn is_raised(&self) -> bool {
+        self.groups.iter().any(|group| {
+            let has_weight = cpu_weight::change(&group.path, 1).is_some();
+            has_weight && cpu_weight::change(&group.path, WEIGHT).is_none()
+        })
     }
 }
 

@@ -134,6 +134,15 @@ impl ProcessId {
         std::iter::successors(Some(self), |process| Self::of(process.parent()?)).skip(1)
     }
 
+    /// Returns the CPU time of all its threads: fields 14 and 15 of `/proc/PID/stat`.
+    pub(crate) fn cpu_time(self) -> Option<Duration> {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
+        let times = fields(&stat)?.skip(11).take(2);
+        let ticks: Option<u64> = times.map(|ticks| ticks.parse::<u64>().ok()).sum();
+        let ms = (ticks? * 1000).checked_div(rustix::param::clock_ticks_per_second())?;
+        Some(Duration::from_millis(ms))
+    }
+
     fn parent(self) -> Option<u32> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
         fields(&stat)?.nth(1)?.parse().ok()

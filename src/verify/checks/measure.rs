@@ -35,6 +35,8 @@ pub(crate) struct Findings {
     pub(crate) lost: Vec<String>,
     /// Why the run proves nothing.
     pub(crate) void: Vec<String>,
+    /// Whether one of those reasons is a check that did not work before the fault.
+    pub(crate) failed_before: bool,
     /// Exceeded limits, and ledgers that could not be verified.
     pub(crate) missed: Vec<String>,
 }
@@ -62,6 +64,7 @@ pub(crate) fn measure(lines: &[Line], phases: Phases, is_interrupted: bool) -> F
             report.reasons.push(INTERRUPTED.to_owned());
         }
         report.held = report.reasons.is_empty() && phases.fault.is_some();
+        all.failed_before |= check.failure_before_the_fault().is_some();
         all.lost.extend(lost);
         all.void.extend(void);
         all.missed.extend(missed);

@@ -20,6 +20,12 @@ use crate::workload_impact::WorkloadBudgets;
 /// The start of every reason that an interrupt gives. Stored evidence has this text.
 pub(crate) const INTERRUPTED: &str = "the run was interrupted";
 
+/// The same for a jump of the wall clock.
+pub(crate) const CLOCK_JUMPED: &str = "this host's clock jumped";
+
+/// The same for a probe pod whose requests are missing.
+pub(crate) const LOG_UNREAD: &str = "cannot read the log of the probe pod";
+
 /// A run's fault, timing and conditions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -49,7 +55,7 @@ pub struct RunRecord {
     /// The checks that the fault took effect. The run is void if one fails or there are none.
     pub proofs: Vec<Proof>,
     /// Interference from the fault on: changes to the cluster that the fault did not cause, an interrupt, or a clock
-    /// jump on this host. Any entry makes the run void.
+    /// jump on this host. With any entry the run cannot pass.
     pub violations: Vec<String>,
     /// Other errors: a fault that could not be injected, a node that did not return, or a failed final read.
     pub trouble: Vec<String>,
@@ -309,6 +315,9 @@ pub struct Tester {
     /// wait for a CPU. None if it was not measured.
     #[serde(default)]
     pub busy_share: Option<f64>,
+    /// Whether the nodes had priority over this host's other work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nodes_have_priority: bool,
 }
 
 /// The versions and hashes of the cluster under test.

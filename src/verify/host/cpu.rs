@@ -53,6 +53,12 @@ impl CpuTimes {
         self.share(after, |times| times.stolen)
     }
 
+    /// The share of CPU time that `used` is.
+    pub(super) fn share_of(self, after: Self, used: Duration) -> f64 {
+        let ticks = used.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64;
+        ticks / after.all.saturating_sub(self.all).max(1) as f64
+    }
+
     fn share(self, after: Self, of: impl Fn(&Self) -> u64) -> f64 {
         let all = after.all.saturating_sub(self.all).max(1);
         let part = of(&after).saturating_sub(of(&self)).min(all);

@@ -5,6 +5,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use regent_infra::host::cpu_time::{NodeMeter, NodeTimes};
+
 use super::HostSample;
 use super::cpu::{CpuTimes, cpu_times, waiting_time};
 use crate::clock::Clock;
@@ -23,15 +25,15 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// `paces_nodes` says whether the nodes slow down when this host's CPUs are overloaded.
-    pub(crate) fn start(clock: Clock, paces_nodes: bool) -> io::Result<Self> {
+    /// `nodes` measures the nodes, if they slow down when this host's CPUs are overloaded.
+    pub(crate) fn start(clock: Clock, nodes: Option<NodeMeter>) -> io::Result<Self> {
         let (running, stopped) = mpsc::channel();
         let sample = move || {
-            let (mut before, mut samples) = (Reading::now(), Vec::new());
+            let (mut before, mut samples) = (Reading::now(nodes.as_ref()), Vec::new());
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let after = Reading::now();
-                let mut sample = before.until(after, &clock);
-                sample.pressure = sample.pressure.filter(|_| paces_nodes);
+                let after = Reading::now(nodes.as_ref());
+                let mut sample = before.until(&after, &clock);
+                sample.pressure = sample.pressure.filter(|_| nodes.is_some());
                 samples.push(sample);
                 before = after;
             }
@@ -50,23 +52,28 @@ impl Monitor {
 }
 
 /// The kernel's counters at one moment.
-#[derive(Clone, Copy)]
 struct Reading {
     at: Instant,
     cpu: Option<CpuTimes>,
     waiting: Option<Duration>,
+    nodes: Option<NodeTimes>,
+    /// How long the reading took. That is no lateness of the timer.
+    took: Duration,
 }
 
 impl Reading {
-    fn now() -> Self {
+    fn now(nodes: Option<&NodeMeter>) -> Self {
+        let at = Instant::now();
         Self {
-            at: Instant::now(),
+            at,
             cpu: cpu_times(),
             waiting: waiting_time(),
+            nodes: nodes.and_then(NodeMeter::read),
+            took: at.elapsed(),
         }
     }
 
-    fn until(self, after: Self, clock: &Clock) -> HostSample {
+    fn until(&self, after: &Self, clock: &Clock) -> HostSample {
         let length = after.at.duration_since(self.at).max(INTERVAL);
         let share = |part: Duration| part.div_duration_f64(length).min(1.0);
         let cpu = self.cpu.zip(after.cpu);
@@ -77,14 +84,19 @@ impl Reading {
             Some((before, after)) => share(after.saturating_sub(before)),
             None => 0.0,
         };
+        let nodes = self.nodes.as_ref().zip(after.nodes.as_ref());
+        let others = cpu.zip(nodes).map(|((cpu, cpu_after), (before, after))| {
+            (busy - cpu.share_of(cpu_after, after.since(before))).max(0.0)
+        });
         let rounded = |share: f64| (share * 100.0).round() / 100.0;
         HostSample {
             start: clock.at(self.at),
             end: clock.at(after.at),
             busy: rounded(busy),
+            others: others.map(rounded),
             stolen: rounded(stolen),
             pressure: Some(rounded(pressure)),
-            late: rounded(share(length.saturating_sub(INTERVAL))),
+            late: rounded(share(length.saturating_sub(INTERVAL + self.took))),
         }
     }
 }
@@ -100,8 +112,10 @@ mod tests {
             at: start + Duration::from_millis(at_ms),
             cpu: None,
             waiting: Some(Duration::from_millis(waiting_ms)),
+            nodes: None,
+            took: Duration::ZERO,
         };
-        let is_stalled = |after| reading(0, 1000).until(after, &clock).is_stalled();
+        let is_stalled = |after| reading(0, 1000).until(&after, &clock).is_stalled();
         assert!(!is_stalled(reading(252, 1050)));
         assert!(is_stalled(reading(252, 1245)));
         assert!(is_stalled(reading(900, 1000)));
@@ -109,7 +123,8 @@ mod tests {
 
     #[test]
     fn the_pressure_of_a_host_without_nodes_is_left_out() {
-        let monitors = [true, false].map(|it| Monitor::start(Clock::start(), it).unwrap());
+        let nodes = NodeMeter::of(&regent_model::fixture::planned(|_| {}));
+        let monitors = [Some(nodes), None].map(|it| Monitor::start(Clock::start(), it).unwrap());
         thread::sleep(INTERVAL * 8);
         let pressures = monitors.map(|it| it.stop()[0].pressure.is_some());
         assert_eq!(pressures, [true, false]);

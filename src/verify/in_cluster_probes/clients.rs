@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::{Dependency, Question, every, questions};
 use crate::api::{Api, ApiError};
 use crate::clock::Clock;
+use crate::evidence::LOG_UNREAD;
 
 /// The probe image (`images/go/probe`), which every node with regent's image has.
 const IMAGE: &str = "regent.internal/probe:1";
@@ -70,7 +71,7 @@ pub(crate) enum ClientsError {
         last: String,
     },
     /// A probe pod's log could not be read.
-    #[error("cannot read the log of the probe pod on {node}")]
+    #[error("{LOG_UNREAD} on {node}")]
     Unread {
         /// Its node.
         node: NodeName,

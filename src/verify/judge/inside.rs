@@ -39,7 +39,7 @@ fn allowed(of: Dependency, report: &InsideReport) -> f64 {
 
 /// Returns each dependency's report for the worst affected node.
 pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport> {
-    let lanes = lanes(evidence);
+    let lanes = complete_lanes(evidence);
     let of = |of: Dependency| {
         let own = lanes.iter().filter(move |((_, lane), _)| *lane == of);
         let reports = own.map(|((node, _), requests)| report(of, node, requests, &evidence.run));
@@ -67,6 +67,23 @@ fn lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question
         }
     }
     lanes
+}
+
+/// The lanes whose pod ran throughout. The silence of one that stopped is no outage.
+fn complete_lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question>> {
+    let mut lanes = lanes(evidence);
+    lanes.retain(|_, requests| !has_stopped(requests, &evidence.run));
+    lanes
+}
+
+/// The number of requests that a probe pod must have logged.
+fn scheduled(run: &RunRecord) -> f64 {
+    let watched = run.phases.end.since(run.phases.load);
+    watched.saturating_sub(RECOVERY_WINDOW).as_secs_f64() / every(run.load).as_secs_f64()
+}
+
+fn has_stopped(requests: &[&Question], run: &RunRecord) -> bool {
+    (requests.len() as f64) < LOAD_SHARE * scheduled(run)
 }
 
 /// The nodes that have a probe pod and that the fault did not hit.
@@ -202,7 +219,8 @@ pub(super) fn not_recovered(evidence: &Evidence) -> Vec<Reason> {
             Reason::PodsNotRecovered(BadPodRequests { of, node, bad, all })
         })
     };
-    lanes(evidence).into_iter().filter_map(worse).collect()
+    let lanes = complete_lanes(evidence).into_iter();
+    lanes.filter_map(worse).collect()
 }
 
 /// Notes that the effect on pods is unknown if every node with a probe pod was hit at once, or recreated by a command
@@ -235,17 +253,17 @@ pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
         let bad = before.iter().filter(|request| !request.good()).count();
         if is_unhealthy(bad, before.len()) {
             let (node, all) = (node.clone(), before.len());
-            reasons.push(Void::BadPodBaseline(BadPodRequests { of, node, bad, all }));
+            reasons.push(Void::BadPodBaseline {
+                requests: BadPodRequests { of, node, bad, all },
+                failed: before.iter().filter(|it| it.outcome != "good").count(),
+            });
         }
-        let watched = run.phases.end.since(run.phases.load);
-        let wanted =
-            watched.saturating_sub(RECOVERY_WINDOW).as_secs_f64() / every(run.load).as_secs_f64();
-        if before.is_empty() || (requests.len() as f64) < LOAD_SHARE * wanted {
+        if before.is_empty() || has_stopped(&requests, run) {
             reasons.push(Void::ProbePodStopped {
                 of,
                 node: node.clone(),
                 recorded: requests.len(),
-                scheduled: wanted,
+                scheduled: scheduled(run),
             });
         }
     }

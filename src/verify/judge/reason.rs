@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::budget::BudgetCheck;
 use crate::in_cluster_probes::Dependency;
 
-pub(crate) use void::Void;
+pub(crate) use void::{Doubt, Void};
 
 /// The category of one of a verdict's reasons. Programs use it instead of the reason's wording, which may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,8 @@ pub enum ReasonKind {
     BusyHost,
     /// One of the user's checks exceeded a limit, failed before the fault, or could not run.
     Check,
+    /// A part of a failed run was not measured, or not exactly. Without the failure, the run would be void.
+    Unmeasured,
     /// Any other reason.
     #[serde(other)]
     Other,
@@ -86,6 +88,12 @@ pub(crate) enum Reason {
         ready: String,
         at: Offset,
     },
+    #[display("{node} {change} by itself {at}")]
+    NodeStopped {
+        node: String,
+        change: String,
+        at: Offset,
+    },
     /// A Service, pod, Lease or client that had not recovered at the end, in words.
     Unrecovered(String),
     #[display("the final quorum read did not complete, so no write is verified")]
@@ -103,6 +111,8 @@ pub(crate) enum Reason {
         of: Duration,
     },
     Void(Void),
+    /// What would make a failed run void, had it not failed.
+    Unmeasured(Box<Self>),
     /// A ledger check lost acknowledged records.
     LostRecords(String),
     /// Any other finding about one of the user's checks.
@@ -160,7 +170,9 @@ impl Reason {
             Self::PodRequestsFailed { .. } => ReasonKind::PodRequests,
             Self::BystanderNotReady { .. } => ReasonKind::BystanderNotReady,
             Self::BusyHost { .. } | Self::StalledHost { .. } => ReasonKind::BusyHost,
+            Self::Unmeasured(_) => ReasonKind::Unmeasured,
             Self::PodsNotRecovered(_)
+            | Self::NodeStopped { .. }
             | Self::Unrecovered(_)
             | Self::NotRecovered(_)
             | Self::RecoveryNotChecked

@@ -18,6 +18,7 @@ use crate::{Delivery, Grade, Seen};
 mod checks;
 mod client_go;
 mod data;
+mod doubts;
 mod during;
 mod half_open;
 mod operation;
@@ -282,10 +283,10 @@ fn void_runs() {
         let why = "the fault did not last: m2 runs or answers again".to_owned();
         evidence.run.violations.push(why);
     });
-    // Another node stopped meanwhile.
-    let reason = "something else changed the cluster: m3 stopped 12.0 s after the fault";
+    // Somebody destroyed another node meanwhile.
+    let reason = "something else changed the cluster: m3 destroyed 12.0 s after the fault";
     is_void_with(reason, |evidence| {
-        saw(evidence, 12, domain("m3", "stopped", false));
+        saw(evidence, 12, domain("m3", "destroyed", false));
     });
     // Fault that did not take effect.
     is_void_with("the fault did not take effect", |evidence| {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use regent_infra::fault::Fault;
+
 use super::reason::{Offset, Reason, Void};
 use crate::evidence::{Evidence, RunRecord};
 use crate::history::Covered;
@@ -12,11 +14,59 @@ use crate::outage::Window;
 /// Faults after which the node's domain must stay off until the revert.
 const ENDS_DOMAIN: [&str; 4] = ["power-cut", "kill", "stop", "pause"];
 
-/// Returns changes that the fault did not cause: the target started before the revert, or another node stopped or
-/// started.
+/// The change of a domain that something on its host has ended.
+const DESTROYED: &str = "destroyed";
+
+/// A command may start and stop any node, and may restart one that it finds dead.
+fn before_any_command(evidence: &Evidence) -> impl Iterator<Item = &Observation> {
+    let run = &evidence.run;
+    evidence.events.iter().filter(|event| {
+        run.operation.is_none() && run.phases.command.is_none_or(|begun| event.at < begun)
+    })
+}
+
+/// Returns the nodes that stopped after the fault, although neither the fault nor anybody on the host ended them.
+pub(super) fn stopped_nodes(evidence: &Evidence) -> Vec<Reason> {
+    let run = &evidence.run;
+    let Some(fault) = run.phases.fault else {
+        return Vec::new();
+    };
+    let spares_node = matches!(Fault::named(&run.fault.kind), Some(Fault::Within(_)));
+    let may_stop = |node: &str| !spares_node && run.fault.hit().any(|hit| hit.as_str() == node);
+    // libvirt may report the end of a container before it reports that it was asked for that.
+    let is_destroyed = |node: &str| {
+        evidence.events.iter().any(|event| {
+            matches!(&event.what, Occurrence::Domain { node: of, change, .. } if of == node && change == DESTROYED)
+        })
+    };
+    let stop = |event: &Observation| match &event.what {
+        Occurrence::Domain { node, change, .. }
+            if event.at >= fault
+                && is_own_stop(change)
+                && !may_stop(node)
+                && !is_destroyed(node) =>
+        {
+            Some(Reason::NodeStopped {
+                node: node.clone(),
+                change: change.clone(),
+                at: Offset(event.at.millis_from(fault)),
+            })
+        }
+        _ => None,
+    };
+    before_any_command(evidence).filter_map(stop).collect()
+}
+
+/// Whether a domain's change is a stop that came from within it.
+fn is_own_stop(change: &str) -> bool {
+    matches!(change, "stopped" | "crashed")
+}
+
+/// Returns changes that the fault cannot have caused: the target started before the revert, another node changed before
+/// the fault, or it was started, suspended or destroyed after it.
 pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     let run = &evidence.run;
-    let (Some(fault), Some(_)) = (run.phases.fault, run.fault.node.as_ref()) else {
+    let Some(fault) = run.phases.fault else {
         return Vec::new();
     };
     let is_hit = |node: &str| run.fault.hit().any(|hit| hit.as_str() == node);
@@ -31,9 +81,9 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     let mut reasons = Vec::new();
     // A running node without its link must not become Ready before the revert.
     let mut lost = BTreeSet::new();
-    // A command may start and stop any node, and may restart one that it finds dead.
-    let left_alone = |event: &&Observation| run.phases.command.is_none_or(|begun| event.at < begun);
-    for event in evidence.events.iter().filter(left_alone) {
+    // What follows a node's own stop, such as its next start, belongs to that failure.
+    let mut stopped = BTreeSet::new();
+    for event in before_any_command(evidence) {
         let (at, held) = (Offset(event.at.millis_from(fault)), hold.contains(event.at));
         match &event.what {
             Occurrence::Domain {
@@ -48,7 +98,13 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
                     let (node, change) = (node.clone(), change.clone());
                     reasons.push(Void::RevertedEarly { node, change, at });
                 }
-                if !own && load.contains(event.at) {
+                if event.at >= fault && is_own_stop(change) {
+                    stopped.insert(node);
+                }
+                // The event after a `shutdown` says who caused it.
+                let is_foreign =
+                    change == DESTROYED || !(stopped.contains(node) || change == "shutdown");
+                if !own && is_foreign && load.contains(event.at) {
                     let (node, change) = (node.clone(), change.clone());
                     reasons.push(Void::OtherNodeChanged { node, change, at });
                 }

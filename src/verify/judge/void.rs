@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use regent_load::Load;
 
-use super::reason::{Offset, Reason, Void};
+use super::reason::{Doubt, Offset, Reason, Void};
 use super::surroundings::{foreign, interference, uncovered};
 use super::{LOAD_SHARE, inside, is_unhealthy};
 use crate::clock::Moment;
-use crate::evidence::{Evidence, Phases};
+use crate::evidence::{CLOCK_JUMPED, Evidence, INTERRUPTED, LOG_UNREAD, Phases, RunRecord};
 use crate::outage::{Window, longest_pause};
 use crate::sample::{Probe, Sample};
 
@@ -64,7 +64,13 @@ pub(super) fn void_reasons(
         let bad = before.iter().filter(|sample| sample.bad()).count();
         let all = before.len();
         if is_unhealthy(bad, all) {
-            void.push(Void::BadBaseline { probe, bad, all });
+            let failed = bad - before.iter().filter(|sample| sample.slow()).count();
+            void.push(Void::BadBaseline {
+                probe,
+                bad,
+                all,
+                failed,
+            });
         }
         if before.is_empty() {
             void.push(Void::NoBaselineRequests(probe));
@@ -76,6 +82,19 @@ pub(super) fn void_reasons(
     }
     reasons.extend(void.into_iter().map(Reason::Void));
     reasons
+}
+
+/// Returns the gravest doubt among a run's reasons to be void.
+pub(super) fn doubt(run: &RunRecord, void: &[Reason]) -> Option<Doubt> {
+    let each = void.iter().map(|reason| match reason {
+        Reason::Void(void) => void.doubt(),
+        Reason::Recorded(why) if why.starts_with(INTERRUPTED) => Doubt::Invalid,
+        Reason::Recorded(why) if why.starts_with(CLOCK_JUMPED) => Doubt::Invalid,
+        Reason::Recorded(why) if why.starts_with(LOG_UNREAD) => Doubt::Incomplete,
+        Reason::Recorded(why) if run.violations.contains(why) => Doubt::Inexact,
+        _ => Doubt::Incomplete,
+    });
+    each.max()
 }
 
 /// Detects a stalled load generator. It observed nothing during the stall, and distorted times afterwards.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CheckFigures, Figures, Grade};
 use crate::budget::Budget;
-use crate::judge::ignoring_busy_host;
+use crate::clock::millis;
+use crate::judge::{ReasonKind, ignoring_busy_host};
 use crate::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
 use crate::verdict::Verdict;
 use crate::workload_impact::WorkloadImpact;
@@ -127,6 +128,15 @@ impl Cell {
         let verdict = in_spite.as_ref().unwrap_or(verdict);
         let mut seen = Seen::of(verdict);
         if let Seen::Grade {
+            grade,
+            run,
+            reasons,
+        } = seen.clone()
+            && !self.is_decided_by(verdict, grade)
+        {
+            seen = Seen::Void { run, reasons };
+        }
+        if let Seen::Grade {
             grade: Grade::Returns,
             reasons,
             ..
@@ -142,10 +152,24 @@ impl Cell {
         let earlier = self.seen.replace(seen);
         self.repeated
             .extend(earlier.filter(|it| matches!(it, Seen::Void { .. })));
-        self.figures = Figures::of(verdict, took);
-        self.checks = CheckFigures::of(verdict);
+        self.figures = Figures::of(verdict, took).filter(|_| self.is_graded());
+        self.checks = (self.figures).map_or_else(Vec::new, |_| CheckFigures::of(verdict));
         let impact = self.figures.and(verdict.workloads.as_ref());
         self.workloads = impact.and_then(WorkloadImpact::worst_outage);
+    }
+
+    /// Whether a run of this grade decides the cell. What was not measured may have been worse than expected. An outage
+    /// that is longer than expected may have been short enough on a calm host.
+    fn is_decided_by(&self, verdict: &Verdict, grade: Grade) -> bool {
+        match (self.expect, verdict.outage_without_stalls_ms) {
+            _ if grade <= self.expect => verdict.count(ReasonKind::Unmeasured) == 0,
+            (Grade::Outage(Limit(longest)), Some(calm_ms)) => {
+                let missed = verdict.budgets.iter().filter(|it| !it.held);
+                let mut lengths = missed.filter_map(|it| it.measured_ms);
+                calm_ms > millis(longest) || lengths.all(|ms| ms <= millis(longest))
+            }
+            _ => true,
+        }
     }
 
     /// Advice for a row whose hold is shorter than its expected outage. The row is valid: a shorter outage passes.

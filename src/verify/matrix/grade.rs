@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::checks;
 use crate::budget::Budget;
 use crate::clock::millis;
-use crate::judge::{over, without};
+use crate::judge::{ReasonKind, over, without};
 use crate::verdict::{Ruling, Verdict};
 
 /// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
@@ -74,7 +74,7 @@ impl Grade {
             Ruling::Fail => {}
         }
         let missed: Vec<_> = verdict.budgets.iter().filter(|one| !one.held).collect();
-        let suffered = verdict.bystanders_not_ready();
+        let suffered = verdict.count(ReasonKind::BystanderNotReady);
         let relisted = usize::from(verdict.watch.relisted > 0);
         let of_workloads = Self::of_workloads(verdict);
         // A reason that is not about a duration means lasting damage.
@@ -85,6 +85,7 @@ impl Grade {
                 + suffered
                 + relisted
                 + of_workloads.len()
+                + verdict.count(ReasonKind::Unmeasured)
         {
             return Some(Self::NeedsHelp);
         }

@@ -21,8 +21,12 @@ fn state(period: &[HostSample]) -> Option<State> {
         ),
         None => String::new(),
     };
+    let nodes = match first.others {
+        Some(_) => format!(" ({:.0} % by the nodes)", percent(HostSample::of_nodes)),
+        None => String::new(),
+    };
     let title = format!(
-        "{busy}{pressure}, steal {:.0} %, timer {:.0} % late",
+        "{busy}{nodes}{pressure}, steal {:.0} %, timer {:.0} % late",
         percent(|it| it.stolen),
         percent(|it| it.late),
     );

@@ -294,7 +294,10 @@ fn the_timeline_shows_when_the_host_was_stalled() {
     assert!(!html(&run).contains("steal"));
     stall_host(&mut run, &[5000..9000, 20_000..21_000]);
     let page = html(&run);
-    for title in ["100 % busy, pressure 98 %", "50 % busy, pressure 20 %"] {
+    for title in [
+        "100 % busy (20 % by the nodes), pressure 98 %",
+        "50 % busy (25 % by the nodes), pressure 20 %",
+    ] {
         let title = format!("<title>{title}, steal 0 %, timer 1 % late</title>");
         assert_contains(&page, &title);
     }

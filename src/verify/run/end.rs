@@ -10,7 +10,7 @@ use regent_model::event::chain;
 use super::{FinalData, Run};
 use crate::clock::Moment;
 use crate::error::VerifyError;
-use crate::evidence::{Evidence, INTERRUPTED, OptionalFiles};
+use crate::evidence::{CLOCK_JUMPED, Evidence, INTERRUPTED, OptionalFiles};
 use crate::history::{History, Kept, Stored};
 use crate::judge::judge;
 use crate::verdict::{Ruling, Verdict};
@@ -103,9 +103,7 @@ fn clock_jump(now: Moment, wall: Moment) -> Option<String> {
     let apart = now.since(wall).max(wall.since(now));
     let by = wall.millis_from(now) / 1e3;
     (apart > MAX_CLOCK_JUMP).then(|| {
-        format!(
-            "this host's clock jumped by {by:+.2} s, so the timing of the pods' requests is unknown"
-        )
+        format!("{CLOCK_JUMPED} by {by:+.2} s, so the timing of the pods' requests is unknown")
     })
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use regent_infra::host::cpu_time::NodeMeter;
 use regent_infra::host::priority::Priority;
 use regent_infra::provider::{Capabilities, ProviderError};
 use regent_infra::site::Site;
@@ -64,7 +65,8 @@ impl Run<'_> {
         let is_local =
             matches!(plan.connect, Connect::Private | Connect::Uri(_)) && !lab.is_remote();
         // Nodes with slowed time keep the CPUs busy all the time, and are meant to bear that.
-        let monitor = Monitor::start(self.recorder.clock, is_local && !plan.is_slowed());
+        let nodes = (is_local && !plan.is_slowed()).then(|| NodeMeter::of(plan));
+        let monitor = Monitor::start(self.recorder.clock, nodes);
         let warn = |error: &io::Error| {
             self.site
                 .events

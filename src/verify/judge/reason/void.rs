@@ -22,9 +22,14 @@ pub(crate) enum Void {
         probe: Probe,
         bad: usize,
         all: usize,
+        /// The bad requests that were not merely slow.
+        failed: usize,
     },
-    #[display("{UNHEALTHY}: {_0}")]
-    BadPodBaseline(BadPodRequests),
+    #[display("{UNHEALTHY}: {requests}")]
+    BadPodBaseline {
+        requests: BadPodRequests,
+        failed: usize,
+    },
     #[display("no fault was injected")]
     NoFault,
     #[display("the fault did not take effect: no proof of it was recorded")]
@@ -95,4 +100,43 @@ pub(crate) enum Void {
     },
     #[display("the linearizability check of register {_0} reached its search limit")]
     RegisterUndecided(String),
+}
+
+/// How much of a run a reason puts in doubt. With any doubt, a run cannot pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Doubt {
+    /// Something was not measured. What was measured can still fail the run.
+    Incomplete,
+    /// The times are uncertain. Only a failure that no stall could explain fails the run.
+    Inexact,
+    /// The fault may not be the cause of what happened. Only lost data fails the run.
+    Invalid,
+}
+
+impl Void {
+    pub(crate) fn doubt(&self) -> Doubt {
+        match self {
+            Self::NoProbePod
+            | Self::ProbePodStopped { .. }
+            | Self::CoverageUnknown
+            | Self::Uncovered { .. }
+            | Self::RegisterUndecided(_) => Doubt::Incomplete,
+            Self::NoProof
+            | Self::ProofFailed(_)
+            | Self::BadBaseline { failed: 0, .. }
+            | Self::BadPodBaseline { failed: 0, .. }
+            | Self::RateTooLow { .. }
+            | Self::TooFewRequests { .. }
+            | Self::LateRequests { .. }
+            | Self::Stalled { .. } => Doubt::Inexact,
+            Self::Unhealthy(_)
+            | Self::BadBaseline { .. }
+            | Self::BadPodBaseline { .. }
+            | Self::NoBaselineRequests(_)
+            | Self::NoFault
+            | Self::RevertedEarly { .. }
+            | Self::OtherNodeChanged { .. }
+            | Self::OtherRun { .. } => Doubt::Invalid,
+        }
+    }
 }

@@ -8,7 +8,7 @@ fn replaces(evidence: &mut Evidence, statuses: &[i32]) {
     let record = |status: &i32| exited("regent replace w2", *status, "no answer");
     evidence.run.during = statuses.iter().map(record).collect();
     evidence.run.phases.command = Some(Moment(FAULT.0 - S));
-    saw(evidence, 1, domain("w2", "stopped", false));
+    saw(evidence, 1, domain("w2", "destroyed", false));
     saw(evidence, 9, domain("w2", "started", true));
     saw(evidence, 10, node("w2", "Unknown"));
 }
@@ -29,7 +29,7 @@ fn a_command_may_change_the_cluster_as_the_fault_strikes() {
     evidence.run.phases.command = None;
     let verdict = judge(&evidence);
     for reason in [
-        "something else changed the cluster: w2 stopped",
+        "something else changed the cluster: w2 destroyed",
         "the fault did not last: m2 started",
         "the cluster was unhealthy before the fault",
     ] {

@@ -6,7 +6,9 @@
 )]
 
 use super::*;
-use crate::fixture::stall_host;
+use crate::evidence::Workload;
+use crate::fixture::{cell_with, stall_host};
+use crate::workload_impact::fixture::affected;
 
 type Spoil = fn(&mut Evidence);
 
@@ -89,11 +91,136 @@ fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
     }
 }
 
+/// Requests hang in these milliseconds after the fault, and are all answered at the end of them.
+fn standstill(evidence: &mut Evidence, ms: Range<u64>) {
+    let period = after(FAULT, ms);
+    for sample in requests(evidence, Probe::NewConnection, period.clone()) {
+        (sample.end, sample.outcome) = (period.end, Outcome::Good);
+    }
+}
+
+#[test]
+fn no_stall_excuses_an_outage_that_does_not_end_by_itself() {
+    let cases: [(&str, Spoil); 10] = [
+        ("outage of reads: 30.", |it| outage(it, 0, 30_000)),
+        ("the reused connection: 12.", |it| {
+            outage(it, 20_000, 32_000);
+        }),
+        ("outage of reads: no end", |it| outage(it, 40_000, 60_000)),
+        ("outage of the reused connection: 29.", |it| {
+            fail_each(it, Probe::ReusedConnection, 3, after(FAULT, 0..30_000));
+        }),
+        ("outage of new connections: 30.", |it| {
+            standstill(it, 0..30_000);
+        }),
+        ("longest gap of cluster DNS", |it| {
+            pod_requests(it, None, Dependency::ClusterDns, FAULT..HEAL).for_each(time_out);
+        }),
+        ("node Ready again: never", |it| it.run.phases.ready = None),
+        ("pods Ready elsewhere: never", |it| {
+            it.run.workload = Some(Workload { replicas: 2 });
+        }),
+        ("did not recover: DNS", |it| {
+            it.run.after = Some(vec!["DNS".to_owned()]);
+        }),
+        ("outage of any Service: 40.", |it| {
+            *it = affected("serviceOutage: 25s");
+        }),
+    ];
+    for (reason, spoil) in cases {
+        assert_ruling(&stalled(spoil, &[0..55_000]), Ruling::Fail, reason);
+    }
+    fails_with("outage of reads: 30.", |evidence| {
+        evidence.run.tester.stolen_share = 0.3;
+        outage(evidence, 0, 30_000);
+    });
+}
+
+/// The verdict beside busy loops, in a lab that has priority over them.
+fn beside_busy_loops(spoil: impl Fn(&mut Evidence)) -> Verdict {
+    sabotaged(|evidence| {
+        spoil(evidence);
+        stall_host(evidence, &[0..55_000]);
+        evidence.run.tester.nodes_have_priority = true;
+    })
+}
+
+#[test]
+fn other_work_explains_at_most_twice_the_budget_of_nodes_with_priority() {
+    let cases: [(Spoil, _); 8] = [
+        (slow_read, Ruling::Void),
+        (|it| outage(it, 10_000, 13_500), Ruling::Void),
+        (|it| outage(it, 10_000, 15_000), Ruling::Fail),
+        (|it| standstill(it, 10_000..15_000), Ruling::Fail),
+        (no_dns, Ruling::Fail),
+        (late_node, Ruling::Void),
+        (
+            |it| _ = it.run.budgets_ms.insert(Budget::NodeReady, 8000),
+            Ruling::Fail,
+        ),
+        (lost_bystander, Ruling::Fail),
+    ];
+    for (spoil, ruling) in cases {
+        let verdict = beside_busy_loops(spoil);
+        assert_eq!(verdict.verdict, ruling, "{:?}", verdict.reasons);
+    }
+}
+
+/// The outage of 10 s is real and fails the run. The slow read at 20 s, which lengthens it, is the host's.
+#[test]
+fn a_cell_that_is_worse_than_expected_only_by_a_stall_is_void() {
+    let verdict = beside_busy_loops(|evidence| {
+        outage(evidence, 0, 10_000);
+        for sample in requests(evidence, Probe::Read, after(FAULT, 20_000..20_050)) {
+            sample.end = sample.start.after(Duration::from_millis(1300));
+        }
+    });
+    assert_eq!(verdict.verdict, Ruling::Fail);
+    for (expect, word) in [("12s", "void"), ("8s", "WORSE"), ("25s", "back after 20.")] {
+        let mut cell = cell_with(&format!("expect: {expect}"));
+        cell.note(&verdict, Duration::ZERO);
+        assert_contains(&cell.word(), word);
+    }
+}
+
+/// The lab takes this share of an otherwise idle host's CPUs, and all of them in these milliseconds after the fault.
+fn saturated_by_the_lab(spoil: Spoil, usual_share: f64, ms: Range<u64>) -> Ruling {
+    let verdict = sabotaged(|evidence| {
+        spoil(evidence);
+        stall_host(evidence, std::slice::from_ref(&ms));
+        for sample in &mut evidence.optional.host {
+            sample.others = Some(0.05);
+            if sample.busy < 1.0 {
+                sample.busy = usual_share + 0.05;
+            }
+        }
+    });
+    verdict.verdict
+}
+
+#[test]
+fn load_that_the_fault_causes_in_the_cluster_is_no_excuse() {
+    let spoils: [Spoil; 3] = [slow_read, |it| outage(it, 0, 18_000), no_dns];
+    for spoil in spoils {
+        assert_eq!(saturated_by_the_lab(spoil, 0.25, 0..30_000), Ruling::Fail);
+    }
+}
+
+#[test]
+fn a_host_that_is_too_small_for_its_lab_excuses_slowness_but_no_outage() {
+    let on_slow_cores = |spoil| saturated_by_the_lab(spoil, 0.5, 0..30_000);
+    assert_eq!(on_slow_cores(slow_read), Ruling::Void);
+    assert_eq!(on_slow_cores(|it| outage(it, 0, 18_000)), Ruling::Fail);
+    let during_a_boot = |spoil| saturated_by_the_lab(spoil, 0.25, 30_000..50_000);
+    assert_eq!(during_a_boot(late_node), Ruling::Void);
+    assert_eq!(during_a_boot(|it| outage(it, 35_000, 45_000)), Ruling::Fail);
+}
+
 #[test]
 fn a_booting_node_does_not_excuse_the_rest_of_the_run() {
-    let unhealthy = |evidence: &mut Evidence| evidence.run.after = Some(vec!["DNS".to_owned()]);
-    assert_eq!(stalled(unhealthy, &[20_000..55_000]).verdict, Ruling::Fail);
-    assert_eq!(stalled(unhealthy, &[10_000..55_000]).verdict, Ruling::Void);
+    let restarts = |evidence: &mut Evidence| *evidence = affected("containerRestarts: 0");
+    assert_eq!(stalled(restarts, &[20_000..55_000]).verdict, Ruling::Fail);
+    assert_eq!(stalled(restarts, &[10_000..55_000]).verdict, Ruling::Void);
 }
 
 #[test]

@@ -212,7 +212,7 @@ fn reasons_are_classified_by_kind_and_released_ones_by_wording() {
     for verdict in [reworded, serde_json::from_value(released).unwrap()] {
         let failed = ignoring_busy_host(&verdict).unwrap();
         assert_eq!((failed.verdict, failed.reasons.len()), (Ruling::Fail, 1));
-        assert_eq!(failed.bystanders_not_ready(), 1);
+        assert_eq!(failed.count(ReasonKind::BystanderNotReady), 1);
         assert_eq!(ignoring_busy_host(&failed), None);
     }
 }

@@ -37,7 +37,8 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
     let noted = |expect: &str, spoil: fn(&mut Evidence)| {
         let mut evidence = evidence();
         evidence.run.tester.stolen_share = 0.15;
-        fail_requests(&mut evidence, Probe::Read, FAULT..HEAL, Outcome::Closed);
+        let outage = FAULT..FAULT.after(Duration::from_secs(20));
+        fail_requests(&mut evidence, Probe::Read, outage, Outcome::Closed);
         spoil(&mut evidence);
         let verdict = judge(&evidence);
         assert_eq!(verdict.verdict, Ruling::Void);
@@ -45,7 +46,7 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
         cell.note(&verdict, Duration::from_secs(60));
         (cell.word(), cell.figures.is_some())
     };
-    let (shown, open) = (("returns".into(), true), ("void".into(), false));
+    let (shown, open) = (("back after 20.0 s".into(), true), ("void".into(), false));
     assert_eq!(noted("returns", |_| ()), shown);
     assert_eq!(noted("12s", |_| ()), open);
     assert_eq!(
