@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::args::Global;
 use super::failure::{Failure, Outcome};
+use super::prompt;
 use super::show::{Show, colours, duration};
 use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{Frontend, LockMode, Session};
+use crate::ops::{CommandError, Frontend, LockMode, NOTHING_CHANGED, Session};
 
 /// What every command shares.
 #[derive(Debug)]
@@ -149,6 +150,16 @@ impl Frontend for Context {
 
     fn twin_events(&self) -> Events {
         self.show.of_lab(" --twin").events()
+    }
+
+    fn ask(&self, question: &str) -> Result<Option<String>, CommandError> {
+        if self.global.json {
+            return Ok(None);
+        }
+        self.show.flush();
+        let question = question.to_owned();
+        let ask = move || prompt::ask(&question);
+        Ok(self.session().blocking(NOTHING_CHANGED, ask)??)
     }
 }
 

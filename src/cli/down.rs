@@ -14,11 +14,16 @@ use crate::ops::down;
 ///
 /// Removes every process, mount, namespace, network interface and file of the lab, whatever state it is in. The store,
 /// snapshots and evidence are kept.
+///
+/// On servers, it removes the nodes that regent installed, with etcd's data, and needs the cluster's name as consent. A
+/// cluster that has only adopted nodes is forgotten, and keeps running.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent down                      remove the lab of ./cluster.yaml
-  regent down --name demo          remove a lab whose file is gone")]
+  regent down --name demo          remove a lab whose file is gone
+  regent down --i-know-this-is prod
+                                   delete a cluster on servers, without being asked")]
 pub struct Down {
     /// The lab to remove; the default is `name` in cluster.yaml
     #[arg(long, value_name = "CLUSTER")]
@@ -26,7 +31,7 @@ pub struct Down {
     /// Nodes whose servers are permanently lost; regent does not contact them
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<NodeName>,
-    /// Confirm, by its name, deleting an adopted cluster with all its data; it must have no adopted nodes left
+    /// The cluster's name, as consent on servers; without it, regent asks at a terminal and otherwise refuses
     #[arg(long, value_name = "CLUSTER")]
     i_know_this_is: Option<ClusterName>,
 }

@@ -35,6 +35,7 @@ mod overrides;
 mod plan;
 mod power;
 mod probe;
+mod prompt;
 mod rehearse;
 mod replace;
 mod report;

@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use regent_infra::fault::{Fault, Parameter};
-use regent_model::name::NodeName;
+use regent_model::name::{ClusterName, NodeName};
 use serde_json::json;
 
 use super::context::Context;
@@ -15,6 +15,8 @@ use crate::ops::{self, node::NodeOperation};
 ///
 /// The faults have the same names as in `regent verify --fault`. A fault stays active until you revert it, or on
 /// servers for at most 30 minutes. `regent status` lists the active faults.
+///
+/// On servers, a fault needs the cluster's name as consent. Reverting one does not.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -29,6 +31,9 @@ Not every kind of node supports every fault; see docs/reference/faults.md.")]
 pub struct Node {
     #[command(subcommand)]
     verb: Verb,
+    /// The cluster's name, as consent on servers; without it, regent asks at a terminal and otherwise refuses
+    #[arg(long, value_name = "CLUSTER", global = true)]
+    i_know_this_is: Option<ClusterName>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -143,8 +148,9 @@ impl FromArgMatches for Injection {
 
 impl Node {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
+        let confirmed = self.i_know_this_is.clone();
         let (node, operation) = self.operation();
-        let name = ops::node::operate(&context.session(), node, operation)?;
+        let name = ops::node::operate(&context.session(), node, operation, confirmed.as_ref())?;
         let done = match operation {
             NodeOperation::Inject(fault) => fault.of(&name),
             NodeOperation::Start => format!("{name} is running"),

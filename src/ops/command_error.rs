@@ -25,7 +25,7 @@ use super::OpsError;
 use super::adopt::AdoptRefusal;
 use super::backup::BackupFailure;
 use super::cluster_file::ClusterFileError;
-use super::down::DownError;
+use super::consent::ConsentError;
 use super::init::InitError;
 use super::kubeconfig::AdminKubeconfigError;
 use super::restore::VersionMismatch;
@@ -52,6 +52,11 @@ pub(crate) enum CommandError {
         "{0} has `changes: refused`, so regent may not change this cluster; nothing was changed"
     )]
     ChangesRefused(Utf8PathBuf),
+    #[error(transparent)]
+    Consent(#[from] ConsentError),
+    /// `down` cannot tell its cluster from the file.
+    #[error(transparent)]
+    NoClusterToRemove(Box<Self>),
     /// The lab does not exist, but others do. `others` is a sentence that names them.
     #[error("{error}")]
     UnknownLab {
@@ -103,8 +108,6 @@ pub(crate) enum CommandError {
     LostServer(#[from] LostServerError),
     #[error(transparent)]
     ServerConflict(#[from] ServerConflict),
-    #[error(transparent)]
-    Down(#[from] DownError),
     #[error(transparent)]
     Power(#[from] super::power::PowerError),
     #[error(transparent)]

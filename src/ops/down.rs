@@ -2,8 +2,10 @@
 
 use regent_infra::lab::{Lab, Record};
 use regent_infra::provider::Capabilities;
+use regent_model::event::abridged;
 use regent_model::name::{ClusterName, NodeName};
 
+use super::consent::ConsentError;
 use super::session::other_labs;
 use super::{CommandError, Session, resolve_node, servers};
 
@@ -14,44 +16,41 @@ pub(crate) struct Options {
     pub(crate) name: Option<ClusterName>,
     /// Nodes whose servers are permanently lost, and are not contacted.
     pub(crate) lost: Vec<NodeName>,
-    /// The cluster's name, as consent to delete an adopted cluster.
+    /// The cluster's name, as consent to delete a cluster on servers.
     pub(crate) confirmed: Option<ClusterName>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DownError {
-    /// The cluster's name cannot be read from the file.
-    #[error(transparent)]
-    NoName(Box<CommandError>),
-    #[error("this cluster is `{name}`, not `{confirmed}`")]
-    WrongConfirmation {
-        name: ClusterName,
-        confirmed: ClusterName,
-    },
 }
 
 /// Removes the lab, and returns its name.
 pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, CommandError> {
     let by_file = options.name.is_none() && session.file.is_file();
-    let name = session.selected_name(match options.name {
-        Some(name) => name,
+    let name = match options.name {
+        Some(name) => session.named_cluster(name)?,
         None => {
-            let head = session
-                .head()
-                .map_err(|error| DownError::NoName(Box::new(error)))?;
+            let head = session.head();
+            let head = head.map_err(|error| CommandError::NoClusterToRemove(Box::new(error)))?;
             session.require_consent(head.changes)?;
-            head.name
+            session.selected_name(head.name)
         }
-    });
-    let is_confirmed = options.confirmed.is_some();
-    if let Some(confirmed) = options.confirmed.filter(|confirmed| *confirmed != name) {
-        return Err(DownError::WrongConfirmation { name, confirmed }.into());
+    };
+    let confirmed = options.confirmed.as_ref();
+    if confirmed.is_some_and(|confirmed| *confirmed != name) {
+        return Err(ConsentError::OtherName(name).into());
     }
     session.require_own_lab(&name)?;
     let (paths, events) = (session.paths(&name), session.events.clone());
     if let Some(others) = other_labs(&paths) {
         events.warn(others);
     }
+    let erased = Lab::nodes_erased_from_servers(&paths);
+    if !erased.is_empty() {
+        let nodes: Vec<_> = erased.iter().map(NodeName::to_string).collect();
+        let impact = format!(
+            "this deletes the cluster from {}, with etcd's data and the CA, and on container nodes with all volumes and backups",
+            abridged(&nodes, 6)
+        );
+        session.confirm(&name, confirmed, &impact)?;
+    }
+    let is_confirmed = !erased.is_empty();
     // A broken file or record must not block the removal, which then uses the recorded SSH settings.
     if let Some(Ok(file)) = by_file.then(|| session.read_file_alone())
         && Capabilities::of(&file.plan).existing_servers

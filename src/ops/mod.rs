@@ -12,6 +12,7 @@ pub(crate) mod backup;
 mod client_go_probe;
 pub mod cluster_file;
 mod command_error;
+pub(crate) mod consent;
 pub(crate) mod doctor;
 pub(crate) mod down;
 mod enter;

@@ -104,7 +104,7 @@ pub(crate) fn start(
 /// Finds the lab, and refuses a cluster on servers.
 fn find(session: &Session, name: Option<ClusterName>) -> Result<(LabPaths, Record), CommandError> {
     let paths = session.paths(&match name {
-        Some(name) => session.selected_name(name),
+        Some(name) => session.named_cluster(name)?,
         None => session.cluster_name(LockMode::Change)?,
     });
     session.require_root()?;

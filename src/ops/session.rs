@@ -43,6 +43,8 @@ pub(crate) trait Frontend: Sync {
     fn flush(&self);
     /// An event sink that adds `--twin` to the commands in notes and warnings.
     fn twin_events(&self) -> Events;
+    /// Asks the user for one line. `None` if there is no terminal, or nobody answers.
+    fn ask(&self, question: &str) -> Result<Option<String>, CommandError>;
 }
 
 /// The environment of one command.
@@ -152,6 +154,16 @@ impl Session<'_> {
         let name = self.selected_name(head.name);
         self.require_own_lab(&name)?;
         Ok(name)
+    }
+
+    /// The cluster that the command line names, for a change. Fails if the file has that name and `changes: refused`.
+    pub(crate) fn named_cluster(&self, name: ClusterName) -> Result<ClusterName, CommandError> {
+        // Reading a pipe or a terminal could block.
+        let head = self.file.is_file().then(|| self.head().ok()).flatten();
+        if let Some(head) = head.filter(|head| head.name == name) {
+            self.require_consent(head.changes)?;
+        }
+        Ok(self.selected_name(name))
     }
 
     /// The keys that can be read even from an invalid file.

@@ -92,7 +92,7 @@ fn time_up(servers: &Servers, install: &str, before_down: &str) -> Result<f64> {
         5,
     )?;
     servers.on(1, before_down)?;
-    servers.run("down").map(|_| took)
+    servers.run_confirmed("down").map(|_| took)
 }
 
 /// The first turn fills the store's caches, and does not count.

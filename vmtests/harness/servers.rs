@@ -247,6 +247,18 @@ impl Servers {
         self.edit("\nname: servers\n", &format!("\nname: {name}\n"))
     }
 
+    /// A command line with the cluster's name as consent.
+    pub fn confirmed(&self, line: &str) -> Result<String> {
+        let name = self.shell("sed -n 's/^name: //p' cluster.yaml")?;
+        Ok(format!("{line} --i-know-this-is {}", name.trim()))
+    }
+
+    /// Runs a command that needs consent, and requires success.
+    #[track_caller]
+    pub fn run_confirmed(&self, line: &str) -> Result<String> {
+        self.run(&self.confirmed(line)?)
+    }
+
     /// Deletes `cluster.yaml` and regent's record, as if regent had never seen the cluster.
     pub fn forget_the_cluster(&self) -> Result {
         self.shell("rm -rf cluster.yaml cluster-patches \"$REGENT_STATE\"/*")

@@ -195,6 +195,6 @@ fn take_over_a_server(servers: &Servers, release: &str) -> Result {
     servers.is_unchanged()?;
     equal(servers.get("nodes", "..metadata.uid")?, uids)?;
     servers.has_stored("released")?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }

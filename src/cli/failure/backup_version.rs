@@ -2,6 +2,7 @@
 
 use camino::Utf8Path;
 use regent_infra::node::quoted;
+use regent_infra::provider::Capabilities;
 use regent_model::config::KubernetesVersion;
 use regent_model::plan::Plan;
 
@@ -37,7 +38,7 @@ impl RestoreSteps<'_> {
     fn steps(&self, version: KubernetesVersion) -> Vec<String> {
         let mut steps = Vec::new();
         if self.lab_exists {
-            let consent = match self.plan.may_be_adopted() {
+            let consent = match Capabilities::of(self.plan).existing_servers {
                 true => format!(" --i-know-this-is {}", self.plan.cluster),
                 false => String::new(),
             };

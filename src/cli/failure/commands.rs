@@ -12,7 +12,7 @@ use crate::ops::CommandError;
 use crate::ops::adopt::AdoptRefusal;
 use crate::ops::backup::BackupFailure;
 use crate::ops::cluster_file::ClusterFileError;
-use crate::ops::down::DownError;
+use crate::ops::consent::ConsentError;
 use crate::ops::init::{InitError, NOTHING_WRITTEN};
 use crate::ops::referenced_files::ReferencedFileError;
 use crate::ops::restore::VersionMismatch;
@@ -59,7 +59,9 @@ impl From<CommandError> for Failure {
                 let hint = error.hint();
                 Self::usage(error).hint(hint)
             }
-            CommandError::Down(error) => error.into(),
+            CommandError::Consent(error) => error.into(),
+            CommandError::NoClusterToRemove(error) => Self::from(*error)
+                .hint("`regent down --name CLUSTER` removes a cluster without its file"),
             CommandError::Power(error) => error.into(),
             CommandError::Init(error) => error.into(),
             CommandError::AdoptRefused(error) => error.into(),
@@ -152,13 +154,11 @@ impl From<LostServerError> for Failure {
     }
 }
 
-impl From<DownError> for Failure {
-    fn from(error: DownError) -> Self {
-        match error {
-            DownError::NoName(error) => Self::from(*error)
-                .hint("`regent down --name CLUSTER` removes a cluster without its file"),
-            DownError::WrongConfirmation { .. } => Self::usage(error).hint("nothing was removed"),
-        }
+impl From<ConsentError> for Failure {
+    fn from(error: ConsentError) -> Self {
+        let (ConsentError::Missing { cluster, .. } | ConsentError::OtherName(cluster)) = &error;
+        let hint = format!("nothing was changed; to confirm, add --i-know-this-is {cluster}");
+        Self::usage(error).hint(hint)
     }
 }
 

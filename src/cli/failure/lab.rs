@@ -120,7 +120,7 @@ impl From<LabError> for Failure {
                 );
                 Self::operation(error).hint(hint)
             }
-            LabError::Inherited(ref name) => Self::usage(error.to_string())
+            LabError::Unconfirmed(ref name) => Self::usage(error.to_string())
                 .hint(format!("nothing was removed; to confirm, add --i-know-this-is {name}")),
             LabError::SnapshotImage(_) => Self::operation(error).hint(
                 "nothing was changed; rebuild it with `regent store build`, using the same regent, lock file, Kubernetes version and `--store` as for the snapshot",

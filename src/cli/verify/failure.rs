@@ -17,9 +17,6 @@ impl From<Refusal> for Failure {
             Refusal::SeriesWithoutHeal => {
                 "drop either `--no-heal`, or `--times`, `--save` and `--against`".to_owned()
             }
-            Refusal::Unconfirmed { cluster, .. } => {
-                format!("to confirm, add --i-know-this-is {cluster}")
-            }
             Refusal::HoldTooLong => "use a shorter hold".to_owned(),
             Refusal::UnmanagedEtcd(_) => "name a node instead, such as `--target m1`".to_owned(),
             Refusal::NoFollower => "use the target `etcd-leader`".to_owned(),

@@ -139,11 +139,16 @@ fn refuse_shared(connection: &Connection) -> Result<(), LabError> {
     }
 }
 
-/// Whether an adopted cluster has only regent's nodes left, so that `down` would destroy it. The caller holds the lock.
-pub(super) fn ends_an_adopted_cluster(paths: &LabPaths, host: &Host) -> bool {
+/// The nodes that [`down`] would erase from their servers. With an adopted node there are none: it forgets the cluster,
+/// or [refuses](refuse_shared).
+pub(super) fn erased_from_servers(paths: &LabPaths, host: &Host) -> Vec<NodeName> {
     // An error here also makes `down` fail, which reports it.
-    let known = known(paths, host, &Events::none()).ok().flatten();
-    known.is_some_and(|(_, it)| it.inherited && it.adopted.is_empty() && !it.machines.is_empty())
+    match known(paths, host, &Events::none()) {
+        Ok(Some((_, connection))) if connection.adopted.is_empty() => {
+            connection.machines.into_keys().collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the lab's identity from its record, or else from the host's registration. Warns about what cannot be found
@@ -283,9 +288,9 @@ mod tests {
     }
 
     #[test]
-    fn an_adopted_cluster_ends_with_the_lab_once_its_last_adopted_node_has_left() {
+    fn a_cluster_on_servers_ends_with_its_lab_unless_it_has_an_adopted_node() {
         for (inherited, adopted, ends) in [
-            (false, false, false),
+            (false, false, true),
             (true, true, false),
             (true, false, true),
         ] {
@@ -300,7 +305,7 @@ mod tests {
             };
             let record = Record::new(&paths, connection).unwrap();
             record.write(&paths).unwrap();
-            assert_eq!(ends_an_adopted_cluster(&paths, &host), ends);
+            assert_eq!(!erased_from_servers(&paths, &host).is_empty(), ends);
         }
     }
 }

@@ -176,12 +176,9 @@ pub enum LabError {
         /// The adopted nodes.
         adopted: String,
     },
-    /// Removing the lab would destroy an adopted cluster.
-    #[error(
-        "`{0}` was adopted, and now has only nodes that regent created: this would destroy the cluster, including \
-         etcd's data and the volumes and backups on its nodes"
-    )]
-    Inherited(ClusterName),
+    /// Removing the lab would delete a cluster on servers, and the user has not confirmed that.
+    #[error("`{0}` runs on real servers: this would delete the cluster, with etcd's data")]
+    Unconfirmed(ClusterName),
     /// The lab's domains and network could not be removed from an external libvirt.
     #[error("cleaning up in {uri}")]
     Libvirt {

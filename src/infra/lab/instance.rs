@@ -112,6 +112,12 @@ impl Lab {
         Ok(Lent(path))
     }
 
+    /// Whether this process holds the lab because an ancestor process has [lent](Self::lend) it.
+    pub fn is_borrowed(&self) -> bool {
+        // A holder that does not borrow removes the marker when it takes the lock.
+        self.lock.is_some() && self.place.paths.lock_below().exists()
+    }
+
     /// The driver of a lab, running or not. `None` if there is no lab.
     pub fn driver(paths: &LabPaths) -> Result<Option<Driver>, LabError> {
         Ok(Record::read(paths)?.map(|record| record.connection.driver))
@@ -122,27 +128,32 @@ impl Lab {
         &self.place.id
     }
 
-    /// Removes the whole lab, whatever state it is in. Idempotent. Refuses if that would destroy an adopted cluster.
+    /// Removes the whole lab, whatever state it is in. Idempotent. Refuses if that would delete a cluster on servers.
     pub fn down(paths: &LabPaths, events: &Events) -> Result<(), LabError> {
         Self::down_without(paths, &[], false, events)
     }
 
-    /// Like [`down`](Self::down), but skips the permanently `lost` servers. An adopted cluster is destroyed only if
-    /// that `is_meant`: while it had only adopted nodes, the same command merely forgot it.
+    /// Like [`down`](Self::down), but skips the permanently `lost` servers. A cluster on servers is deleted only
+    /// if the user has confirmed that.
     pub fn down_without(
         paths: &LabPaths,
         lost: &[NodeName],
-        is_meant: bool,
+        is_confirmed: bool,
         events: &Events,
     ) -> Result<(), LabError> {
         let (lock, host) = (lock(paths)?, Host::of(&paths.state()));
-        if !is_meant && down::ends_an_adopted_cluster(paths, &host) {
-            return Err(LabError::Inherited(paths.cluster().clone()));
+        if !is_confirmed && !down::erased_from_servers(paths, &host).is_empty() {
+            return Err(LabError::Unconfirmed(paths.cluster().clone()));
         }
         let down = || down::down(paths, &lock, &host, lost, events);
         super::access::removing_context(paths, events, down)?;
         snapshot::clear(paths)?;
         unlock(paths, lock)
+    }
+
+    /// The nodes that [`down_without`](Self::down_without) would erase from their servers.
+    pub fn nodes_erased_from_servers(paths: &LabPaths) -> Vec<NodeName> {
+        down::erased_from_servers(paths, &Host::of(&paths.state()))
     }
 
     /// The lab's paths.

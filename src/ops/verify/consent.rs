@@ -1,13 +1,13 @@
 //! A verification on existing servers needs the user's confirmation: it disrupts the cluster and other workloads there.
 
-use regent_infra::fault::ServerImpact;
 use regent_infra::provider::Capabilities;
-use regent_model::event::Events;
 use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
 use regent_verify::{Cell, Fault, Matrix, Scenario, Target};
 
 use super::{Refusal, Result, target};
+use crate::ops::Session;
+use crate::ops::consent::side_effects;
 
 /// What a verification is about to do.
 #[derive(Clone, Copy)]
@@ -20,9 +20,9 @@ pub(super) enum Planned<'a> {
 const COMMAND_IMPACT: &str =
     "besides what the command does, it gets request load, a namespace and a pod on every node";
 
-/// States the impact on existing servers: as a warning if the user has `confirmed` this cluster, else as a refusal.
+/// States the impact on existing servers, and has the user [confirm](Session::confirm) it.
 pub(super) fn check(
-    events: &Events,
+    session: &Session<'_>,
     plan: &Plan,
     planned: Planned<'_>,
     confirmed: Option<&ClusterName>,
@@ -37,13 +37,7 @@ pub(super) fn check(
             impact(plan, &pending(plan, matrix).map_err(Refusal::InvalidCell)?)
         }
     };
-    let cluster = plan.cluster.clone();
-    let warning = format!("`{cluster}` runs on real servers: {impact}");
-    if confirmed != Some(&cluster) {
-        return Err(Refusal::Unconfirmed { cluster, warning }.into());
-    }
-    events.warn(warning);
-    Ok(())
+    Ok(session.confirm(&plan.cluster, confirmed, &impact)?)
 }
 
 /// The scenarios of a matrix that have not run yet, and whose target this cluster has.
@@ -73,16 +67,10 @@ fn impact(plan: &Plan, scenarios: &[Scenario]) -> String {
         return format!("{what}: every connection to its API is closed");
     };
     let all = plan.nodes.len();
-    let mut text = format!(
-        "{what}: it loses {up_to}{nodes} of its {all} nodes at once, with their pods, until they are back"
-    );
-    if impacts.contains(&ServerImpact::Unreachable) {
-        text += "; until then everything else on their servers is unreachable too";
-    }
-    if plan.hosts().next().is_some() && impacts.contains(&ServerImpact::WholeServer) {
-        text += "; it also affects all other workloads on a host node's server";
-    }
-    text
+    format!(
+        "{what}: it loses {up_to}{nodes} of its {all} nodes at once, with their pods, until they are back{}",
+        side_effects(plan, &impacts)
+    )
 }
 
 /// How many nodes a target selects.
@@ -115,7 +103,7 @@ mod tests {
             described(Scenario::power_cut(Target::ControlPlane)),
             format!(
                 "power-cut of control-plane: it loses 3 of its {all} nodes at once, with their pods, until they are back; until then \
-                 everything else on their servers is unreachable too"
+                 everything else on an affected server is unreachable too"
             )
         );
         let pause = fault::Fault::Outside(provider::Fault::Pause);

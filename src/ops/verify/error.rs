@@ -16,11 +16,6 @@ use crate::ops::command_error::{CommandError, from_boxed};
 pub(crate) enum Refusal {
     #[error("`--no-heal` leaves the fault in place, so no second run could start")]
     SeriesWithoutHeal,
-    #[error("{warning}")]
-    Unconfirmed {
-        cluster: ClusterName,
-        warning: String,
-    },
     #[error("on servers every fault ends by itself after 30 minutes")]
     HoldTooLong,
     #[error(

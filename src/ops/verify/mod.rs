@@ -74,12 +74,7 @@ fn prepare(
     if let Some(unknown) = session.checks()?.unknown_origin(&opened.plan) {
         return Err(Refusal::UnknownOrigin(unknown).into());
     }
-    consent::check(
-        &session.events,
-        &opened.plan,
-        planned,
-        options.confirmed.as_ref(),
-    )?;
+    consent::check(session, &opened.plan, planned, options.confirmed.as_ref())?;
     if let Some(active) = opened.record.faults.first() {
         return Err(VerificationError::FaultActive(Box::new(active.clone())));
     }

@@ -206,7 +206,7 @@ pub fn a_new_cluster_follows_the_adopted_one(servers: &Servers) -> Result {
     servers.edit(&format!(", {FOURTH}]"), "]")?;
     servers.run("up")?;
     servers.has_nodes("server3")?;
-    servers.run("down").map(drop)
+    servers.run_confirmed("down").map(drop)
 }
 
 /// The load balancer and etcd run on another machine.

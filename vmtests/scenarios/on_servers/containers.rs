@@ -55,11 +55,11 @@ pub fn an_interrupted_transfer_resumes_or_leaves_nothing(servers: &Servers) -> R
     servers.on_all("cd /usr/local/bin; rm dd; [ ! -e dd.own ] || mv dd.own dd")?;
     refusal?;
     contains(servers.dies_at("up", "init m1/before")?, "sending the last")?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()?;
 
     servers.dies_at("up", "start m1/during:1500")?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }
 
@@ -95,7 +95,7 @@ pub fn servers_become_a_cluster(servers: &Servers) -> Result {
 pub fn a_container_node_loses_power(servers: &Servers) -> Result {
     servers.store("before")?;
     servers.ssh("m1", LEFT_FROZEN)?;
-    servers.run("node cut m1")?;
+    servers.run_confirmed("node cut m1")?;
     servers.store("meanwhile")?;
     servers.shell("regent status | grep '^m1 .*off'")?;
     servers.beside_a_container(|| servers.run("node start m1"))?;
@@ -103,7 +103,7 @@ pub fn a_container_node_loses_power(servers: &Servers) -> Result {
 }
 
 pub fn faults_that_would_harm_a_server_are_refused(servers: &Servers) -> Result {
-    servers.refuses("node fill-disk m2", FAILED, &["its server's disk"])?;
+    servers.refuses(&servers.confirmed("node fill-disk m2")?, FAILED, &["its server's disk"])?;
     servers.refuses(
         "verify",
         USAGE,
@@ -136,9 +136,9 @@ pub fn a_replacement_on_servers_is_rehearsed(servers: &Servers) -> Result {
 /// a neighbour still has it cached.
 pub fn down_restores_every_server(servers: &Servers) -> Result {
     servers.while_frozen(&[3], || {
-        servers.refuses("down", FAILED, &["not removed: m3 on"])
+        servers.refuses(&servers.confirmed("down")?, FAILED, &["not removed: m3 on"])
     })?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()?;
     servers.run("up --dry-run").map(drop)
 }
@@ -156,12 +156,12 @@ pub fn servers_are_load_balancers(servers: &Servers) -> Result {
     )?;
     servers.run("up")?;
     for balancer in ["lb1", "lb2"] {
-        servers.run(&format!("node cut {balancer}"))?;
+        servers.run_confirmed(&format!("node cut {balancer}"))?;
         servers.store(balancer)?;
         servers.run(&format!("node start {balancer}"))?;
         servers.run("up")?;
     }
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }
 
@@ -182,7 +182,7 @@ pub fn container_nodes_are_upgraded_under_load(servers: &Servers) -> Result {
     servers.edit(&old, &new)?;
     servers.passes(&under_load(servers, "up")?)?;
     is_of(servers, &new)?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }
 
@@ -200,7 +200,7 @@ pub fn another_server_replaces_a_lost_one(servers: &Servers) -> Result {
     servers.has_stored("before")?;
     let nodes = servers.run("kubectl get nodes --output=wide")?;
     contains(&nodes, THIRD).and(lacks(&nodes, SECOND))?;
-    servers.run("down").map(drop)
+    servers.run_confirmed("down").map(drop)
 }
 
 pub fn a_cluster_comes_up_behind_a_jump_host(workspace: &Workspace) -> Result<Servers> {

@@ -85,6 +85,6 @@ pub fn a_server_leaves_from_the_middle_of_the_list(servers: &Servers) -> Result 
     contains(servers.run("status")?, "server3 (m3)")?;
     servers.is_as_before(2)?;
     servers.is_unchanged()?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }

@@ -158,7 +158,7 @@ pub fn the_adopted_node_is_protected(servers: &Servers) -> Result {
     servers.refuses("replace server1", FAILED, &["this is an adopted node"])?;
     servers
         .refuses(
-            "node stop server1",
+            &servers.confirmed("node stop server1")?,
             FAILED,
             &["regent could not start again"],
         )
@@ -195,7 +195,7 @@ pub fn an_unplugged_standby_draws_no_clients(servers: &Servers) -> Result {
         ))
     };
     let holder = neighbour()?;
-    servers.run(&format!("node link-down server{standby}"))?;
+    servers.run_confirmed(&format!("node link-down server{standby}"))?;
     let followed = eventually(|| holds(standby)).and_then(|_| neighbour());
     servers.run(&format!("node heal server{standby}"))?;
     equal(followed?, holder)?;

@@ -9,7 +9,7 @@ const BRIEFLY: &str = "REGENT_FAULT_LIMIT=30 regent";
 
 pub fn a_pause_ends_by_itself(servers: &Servers) -> Result {
     let state = || servers.shell("regent status | grep '^m2 '");
-    servers.shell(&format!("{BRIEFLY} node pause m2"))?;
+    servers.shell(&servers.confirmed(&format!("{BRIEFLY} node pause m2"))?)?;
     contains(state()?, "paused")?;
     eventually_within(SETTLED, || contains(state()?, "running"))?;
     // The fault stays in the record until a command clears it.
@@ -29,7 +29,7 @@ pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result 
         pgrep --exact --count kubelet || true";
     let kubelet = || servers.ssh(node, "pgrep --exact kubelet || true");
     let before = kubelet()?;
-    servers.run(&format!("node kill {node} --component kubelet"))?;
+    servers.run_confirmed(&format!("node kill {node} --component kubelet"))?;
     expect(
         kubelet()? != before,
         format_args!("the end of kubelet {before}"),
@@ -41,7 +41,8 @@ pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result 
         ("pause", "--component etcd"),
         ("stop", "--component kubelet"),
     ] {
-        servers.shell(&format!("{BRIEFLY} node {verb} {node} {options}"))?;
+        let line = format!("{BRIEFLY} node {verb} {node} {options}");
+        servers.shell(&servers.confirmed(&line)?)?;
     }
     equal(servers.ssh(node, COUNTS)?, "4\n1\n0\n")?;
     eventually_within(SETTLED, || equal(servers.ssh(node, COUNTS)?, "0\n0\n1\n"))?;
@@ -56,7 +57,7 @@ pub fn a_container_node_reboots_without_its_server(servers: &Servers) -> Result 
             "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat",
         )
     };
-    for line in ["ssh m2 systemctl reboot", "node reset m2"] {
+    for line in ["ssh m2 systemctl reboot", &servers.confirmed("node reset m2")?] {
         let before = boot()?;
         // The SSH connection to a rebooting node may drop before the command returns.
         let output = printed(&servers.output(line)?);

@@ -112,5 +112,5 @@ pub fn a_cluster_is_restored_on_other_servers(servers: &Servers) -> Result {
     equal(servers.get("nodes", "..taints")?, "")?;
     servers.is_unchanged()?;
     servers.has_nodes("server4 server5")?;
-    servers.run("down").map(drop)
+    servers.run_confirmed("down").map(drop)
 }

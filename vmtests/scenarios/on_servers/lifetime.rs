@@ -139,7 +139,12 @@ pub fn host_nodes_are_backed_up_and_defragmented(servers: &Servers) -> Result {
 pub fn a_host_node_loses_power(servers: &Servers) -> Result {
     const COUNTS: &str = "nft list tables | grep -c regent-silence || true
         pgrep --count --exact 'kubelet|containerd|kube-proxy' || true";
-    servers.shell("REGENT_FAULT_LIMIT=5 regent node power-cut w1")?;
+    for line in ["node power-cut w1", "down"] {
+        servers.refuses(line, USAGE, &["--i-know-this-is"])?;
+    }
+    equal(servers.on(2, COUNTS)?, "0\n3\n")?;
+    let cut = servers.confirmed("node power-cut w1")?;
+    servers.shell(&format!("REGENT_FAULT_LIMIT=5 regent {cut}"))?;
     equal(servers.on(2, COUNTS)?, "3\n0\n")?;
     eventually_within(SETTLED, || equal(servers.on(2, COUNTS)?, "0\n3\n"))?;
     servers.run("node start w1")?;

@@ -66,7 +66,7 @@ pub fn down_unmounts_the_volume_and_keeps_its_files(servers: &Servers) -> Result
     const IS_CLEAN: &str = "
 for path in /usr/bin/kubelet /usr/local/bin/containerd /var/lib/kubelet /var/lib/regent-node; do test ! -e $path; done
 ! findmnt --types nfs,nfs4 | grep .";
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.on(MACHINE, IS_CLEAN)?;
     servers.on(NAS, "test -s /var/lib/export/boots").map(drop)
 }

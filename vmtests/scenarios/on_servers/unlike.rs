@@ -197,6 +197,6 @@ pub fn a_host_node_outlives_a_killed_verification(servers: &Servers) -> Result {
 pub fn down_uses_the_files_current_key(servers: &Servers) -> Result {
     servers.shell("mv 'the key' last")?;
     servers.edit("the key", "last")?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }

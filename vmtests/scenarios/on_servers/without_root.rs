@@ -140,7 +140,7 @@ pub fn an_ordinary_user_manages_a_server(servers: &Servers) -> Result {
     let stored = ada.types("ls .local/share/regent/store")?;
     lacks(&stored, "-go-").and(lacks(&stored, "-root-"))?;
 
-    ada.types("regent down")?;
+    ada.types("regent down --i-know-this-is $(sed -n 's/^name: //p' cluster.yaml)")?;
     equal(
         ada.types("find .local/state/regent -type f; find . ! -user ada")?,
         "",
