@@ -1,5 +1,7 @@
 //! The user who called regent, and file access with that user's permissions.
 
+mod connections;
+
 use std::env;
 use std::ffi::OsString;
 use std::io;
@@ -10,6 +12,7 @@ use rustix::process::{DumpableBehavior, Gid, Uid, geteuid, set_dumpable_behavior
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
+pub use self::connections::PrivateListener;
 use super::process::ProcessId;
 
 /// A user of this host.

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use regent_infra::host::user::PrivateListener;
 use regent_model::config::{HostPort, Limit};
 use regent_model::name::NodeName;
 use regent_model::node_time;
 use tokio::io::copy_bidirectional;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::command::{Commands, MAX_OUTPUT};
@@ -144,7 +143,7 @@ impl Attempter {
         let (mut variables, mut relays) = (Vec::new(), JoinSet::new());
         let relayed = Arc::new(Relayed::default());
         for (name, to) in &spec.forward {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+            let listener = PrivateListener::bind();
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| {
                 Failure::new(UNOBSERVED, format!("cannot listen on loopback: {error}"))
@@ -208,7 +207,7 @@ impl Relayed {
 
 /// Forwards the listener's connections to `to`, until it is dropped.
 async fn relay(
-    listener: TcpListener,
+    mut listener: PrivateListener,
     route: Route,
     to: HostPort,
     relayed: Arc<Relayed>,
@@ -218,7 +217,7 @@ async fn relay(
         while connections.len() >= MAX_FORWARDED {
             connections.join_next().await;
         }
-        let (mut local, _) = listener.accept().await?;
+        let mut local = listener.accept().await?;
         relayed.any_accepted.store(true, Ordering::Relaxed);
         let (route, to, relayed) = (route.clone(), to.clone(), Arc::clone(&relayed));
         connections.spawn(async move {

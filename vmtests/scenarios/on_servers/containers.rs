@@ -103,7 +103,11 @@ pub fn a_container_node_loses_power(servers: &Servers) -> Result {
 }
 
 pub fn faults_that_would_harm_a_server_are_refused(servers: &Servers) -> Result {
-    servers.refuses(&servers.confirmed("node fill-disk m2")?, FAILED, &["its server's disk"])?;
+    servers.refuses(
+        &servers.confirmed("node fill-disk m2")?,
+        FAILED,
+        &["its server's disk"],
+    )?;
     servers.refuses(
         "verify",
         USAGE,

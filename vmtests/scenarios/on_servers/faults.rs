@@ -57,7 +57,10 @@ pub fn a_container_node_reboots_without_its_server(servers: &Servers) -> Result 
             "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat",
         )
     };
-    for line in ["ssh m2 systemctl reboot", &servers.confirmed("node reset m2")?] {
+    for line in [
+        "ssh m2 systemctl reboot",
+        &servers.confirmed("node reset m2")?,
+    ] {
         let before = boot()?;
         // The SSH connection to a rebooting node may drop before the command returns.
         let output = printed(&servers.output(line)?);

@@ -2,12 +2,13 @@
 //! namespace for an ordinary user, and clients find the ports through [`regent_load::forwards`].
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener};
+use std::net::{SocketAddr, SocketAddrV4};
 
 use camino::Utf8PathBuf;
 use regent_load::forwards::Forwards;
 
-use super::relay::RelayThread;
+use super::relay::{RelayThread, relay};
+use crate::host::user::PrivateListener;
 
 /// A running relay. Dropping it closes its ports.
 pub(super) struct LoopbackRelay {
@@ -17,16 +18,23 @@ pub(super) struct LoopbackRelay {
 }
 
 impl LoopbackRelay {
-    /// Listens on a free port for each address, and relays it to that address's socket.
+    /// Listens on a free port for each address, and relays this user's connections to that address's socket.
     pub(super) fn start(sockets: &[(SocketAddrV4, Utf8PathBuf)]) -> io::Result<Self> {
-        let (mut pairs, mut listeners) = (Vec::new(), Vec::new());
-        for (remote, socket) in sockets {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-            pairs.push((SocketAddr::from(*remote), listener.local_addr()?));
-            listeners.push((listener, socket.clone()));
-        }
+        let mut pairs = Vec::new();
+        let listen = || {
+            for (remote, socket) in sockets.iter().cloned() {
+                let mut listener = PrivateListener::bind()?;
+                pairs.push((SocketAddr::from(remote), listener.local_addr()?));
+                tokio::spawn(async move {
+                    loop {
+                        relay(listener.accept().await, &socket).await;
+                    }
+                });
+            }
+            Ok(())
+        };
         Ok(Self {
-            _thread: RelayThread::start(listeners)?,
+            _thread: RelayThread::start(listen)?,
             _forwards: Forwards::add(pairs),
         })
     }
@@ -39,7 +47,8 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use regent_load::forwards::{covers, route};
-    use regent_testing::TempDir;
+    use regent_testing::{TempDir, skipped};
+    use rustix::thread::{Uid, set_thread_uid};
 
     use super::*;
 
@@ -62,5 +71,36 @@ mod tests {
 
         drop(relay);
         assert!(route(remote) == remote && !covers(remote.ip()));
+    }
+
+    #[test]
+    fn another_user_of_this_machine_is_not_relayed() {
+        const NOBODY: u32 = 65534;
+        if skipped::without_root() {
+            return;
+        }
+        let directory = TempDir::new();
+        let socket = directory.join("far");
+        let far = UnixListener::bind(&socket).unwrap();
+        let remote: SocketAddrV4 = "203.0.113.48:6443".parse().unwrap();
+        let _relay = LoopbackRelay::start(&[(remote, socket)]).unwrap();
+        let local = route(remote.into());
+        assert!(local.ip().is_loopback());
+        let send = move |text: &[u8]| {
+            let mut near = TcpStream::connect(local)?;
+            near.write_all(text).map(|()| near)
+        };
+        let other_user = std::thread::spawn(move || {
+            set_thread_uid(Uid::from_raw(NOBODY)).unwrap();
+            // The kernel reports root as the owner of a socket that is closed already.
+            drop(send(b"other"));
+            send(b"other")
+        });
+        let _open = other_user.join().unwrap();
+
+        let _own = send(b"owner").unwrap();
+        let mut heard = [0; 5];
+        far.accept().unwrap().0.read_exact(&mut heard).unwrap();
+        assert_eq!(str::from_utf8(&heard), Ok("owner"));
     }
 }

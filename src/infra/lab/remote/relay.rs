@@ -41,7 +41,7 @@ impl Relay {
         let listen = |(address, socket)| Ok((std::net::TcpListener::bind(address)?, socket));
         let listeners = network::inside(&namespace, || forwards.into_iter().map(listen).collect())
             .map_err(RemoteError::relay("listening in the nodes' network"))?;
-        let _thread = RelayThread::start(listeners).map_err(RemoteError::relay(
+        let _thread = RelayThread::start(|| spawn_all(listeners)).map_err(RemoteError::relay(
             "starting a thread for the nodes' network",
         ))?;
         Ok(Self { _thread, namespace })
@@ -60,14 +60,13 @@ pub(super) struct RelayThread {
 }
 
 impl RelayThread {
-    pub(super) fn start(listeners: Vec<(std::net::TcpListener, Utf8PathBuf)>) -> io::Result<Self> {
+    /// Starts the thread, with the tasks that `listen` spawns.
+    pub(super) fn start(listen: impl FnOnce() -> io::Result<()>) -> io::Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build()?;
-        for (listener, socket) in listeners {
-            let _entered = runtime.enter();
-            listener.set_nonblocking(true)?;
-            runtime.spawn(accept(TcpListener::from_std(listener)?, socket));
-        }
+        let entered = runtime.enter();
+        listen()?;
+        drop(entered);
         let stop = CancellationToken::new();
         let stopped = stop.clone().cancelled_owned();
         let thread = std::thread::Builder::new().name("regent-relay".to_owned());
@@ -118,17 +117,29 @@ fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
     namespace
 }
 
-/// Relays every incoming connection. A failure affects only that connection.
-async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
-    loop {
-        match listener.accept().await {
-            Ok((near, _)) => {
-                let socket = socket.clone();
-                tokio::spawn(async move { carry(near, &socket).await });
+/// Relays the connections of each listener to its socket. Other users cannot enter the namespace of these listeners.
+fn spawn_all(listeners: Vec<(std::net::TcpListener, Utf8PathBuf)>) -> io::Result<()> {
+    for (listener, socket) in listeners {
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+        tokio::spawn(async move {
+            loop {
+                relay(listener.accept().await.map(|(near, _)| near), &socket).await;
             }
-            // Probably out of file descriptors, which other connections may release.
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        });
+    }
+    Ok(())
+}
+
+/// Starts to relay an incoming connection. A failure affects only that connection.
+pub(super) async fn relay(accepted: io::Result<TcpStream>, socket: &Utf8Path) {
+    match accepted {
+        Ok(near) => {
+            let socket = socket.to_owned();
+            tokio::spawn(async move { carry(near, &socket).await });
         }
+        // Probably out of file descriptors, which other connections may release.
+        Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
     }
 }
 

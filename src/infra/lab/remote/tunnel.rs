@@ -1,7 +1,8 @@
 //! An `ssh` that forwards local Unix sockets to addresses on the remote side.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::net::SocketAddrV4;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use camino::Utf8PathBuf;
@@ -36,6 +37,8 @@ impl Tunnel {
         let failed = RemoteError::relay;
         let sockets = tempfile::Builder::new()
             .prefix("ssh-")
+            // The user's `StreamLocalBindMask` may open the sockets themselves to everybody.
+            .permissions(Permissions::from_mode(0o700))
             .tempdir_in(directory)
             .map_err(failed("creating a directory for SSH's sockets"))?;
         let opened =
