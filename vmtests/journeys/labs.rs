@@ -177,6 +177,7 @@ pub fn recovery() -> Vec<Journey> {
         journey! { "quorum", 5 minutes, Sequential,
             Fixture(quorum::three_masters_come_up),
             Long(quorum::a_lost_quorum_is_restored),
+            Long(quorum::the_only_sound_database_is_kept),
         },
         journey! { "upgrades", 9 minutes, Sequential,
             Fixture(versions::a_mirrored_release_comes_up),

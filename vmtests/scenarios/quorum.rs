@@ -81,6 +81,42 @@ fn corrupt_members_are_set_aside(lab: &Lab) -> Result {
     )
 }
 
+/// A power loss tears the databases of m1 and m2. regent names both without waiting for them, refuses to continue from
+/// either, and restores from m3.
+pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
+    let revision = write(lab, "before-the-tear")?;
+    let tear = "systemctl stop kubelet; pkill -KILL -x etcd; dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4096 seek=2 count=2048 conv=notrunc";
+    lab.ssh("m1", tear)?;
+    lab.ssh("m2", tear)?;
+    for verb in ["cut", "start"] {
+        for node in ["m1", "m2", "m3"] {
+            lab.run(&format!("node {verb} {node}"))?;
+        }
+    }
+    let words = [
+        "m1: its database is damaged (panic: ",
+        "m2: its database is damaged (panic: ",
+        "continue from the data on m3",
+        "--accept-data-loss m1,m2`",
+    ];
+    for line in [
+        "restore",
+        "restore --dry-run",
+        "restore --accept-data-loss m2,m3",
+    ] {
+        let began = Instant::now();
+        lab.refuses(line, FAILED, &words)?;
+        // A member that is only slow gets 75 s.
+        let waited = began.elapsed();
+        expect(
+            waited.as_secs() < 75,
+            format_args!("a prompt refusal, not after {waited:?}"),
+        )?;
+    }
+    let restored = restore_without(lab, "m1,m2", "before-the-tear", revision)?;
+    equal(restored["survivor"]["node"].as_str(), Some("m3"))
+}
+
 /// When power returns, the cluster recovers by itself with every acknowledged write. The verdict is `fail`, because the
 /// outage exceeds the budgets.
 pub fn the_whole_control_plane_loses_power(lab: &Lab) -> Result {

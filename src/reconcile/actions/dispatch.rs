@@ -1,6 +1,6 @@
 //! Maps each planned action to the module that performs it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use regent_clients::kubernetes::{API_RETRY_TIMEOUT, KubeadmSettings, KubernetesError, retry};
@@ -24,6 +24,7 @@ use crate::actions::{
 use crate::control_loop::{Outcome, ReconcileTarget};
 use crate::failpoint::{self, Moment};
 use crate::lookup::connect_api;
+use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::OpenedBackup;
@@ -42,6 +43,8 @@ pub(crate) struct Reconciler<'a> {
     secrets: OnceCell<JoinSecrets>,
     /// The data from which etcd was restored after a lost quorum.
     pub(crate) survivor: OnceCell<Survivor>,
+    /// What the last wait for a quorum found on the members' disks. Checking them is too slow for every observation.
+    disks: Mutex<BTreeMap<NodeName, MemberDisk>>,
     /// Lets only one lab node at a time receive the files of a new version.
     files: Mutex<()>,
     /// The observation that ended the last `settle`, which the control loop need not repeat.
@@ -90,10 +93,16 @@ impl ReconcileTarget for Reconciler<'_> {
 
     async fn look(&self) -> Result<ObservedState, ReconcileError> {
         let settled = self.settled.lock().await.take();
-        match settled {
-            Some(world) => Ok(world),
-            None => look(self.site).await,
+        let mut observed = match settled {
+            Some(observed) => observed,
+            None => look(self.site).await?,
+        };
+        let mut disks = self.disks.lock().await;
+        if observed.etcd.quorum {
+            disks.clear();
         }
+        observed.etcd.disks = disks.clone();
+        Ok(observed)
     }
 
     async fn prepare(&self, actions: &[Action]) {
@@ -130,6 +139,7 @@ impl<'a> Reconciler<'a> {
             backup: None,
             secrets: OnceCell::new(),
             survivor: OnceCell::new(),
+            disks: Mutex::default(),
             files: Mutex::new(()),
             settled: Mutex::new(None),
             worker_joins: WorkerJoins::default(),
@@ -221,7 +231,11 @@ impl<'a> Reconciler<'a> {
             Action::Configure(node) => setup::configure(site, self.image, node).await,
             Action::Load(node) => images::load(site, node).await,
             Action::Await(node) => kubeadm::wait(site, node).await,
-            Action::AwaitEtcd(nodes) => membership::await_etcd(site, nodes).await,
+            Action::AwaitEtcd(nodes) => {
+                let disks = Box::pin(membership::await_etcd(site, nodes)).await;
+                *self.disks.lock().await = disks;
+                Ok(())
+            }
             Action::AwaitApi => membership::await_api(site, &connect_api(site).await?).await,
             Action::SetAside(node) => {
                 force_new_cluster::set_aside(site, node, &self.lost, self.backup.is_some()).await

@@ -1,19 +1,16 @@
 //! Protects etcd's data on a node's disk. No empty cluster may replace lost data, and data is deleted only if the other
 //! members have at least as much.
 
-use std::time::Duration;
-
 use regent_clients::etcd::peer_url;
-use regent_infra::node::{NodeError, script_file};
+use regent_infra::node::script_file;
 use regent_infra::site::Site;
-use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
-use crate::lookup::{kept, session};
+use crate::actions::etcd_damage::check_database;
+use crate::lookup::kept;
 use crate::observe::state::Etcd;
-use crate::operations::adopted;
 
 /// The etcd flag for a member of an existing cluster.
 pub(crate) const EXISTING: &str = "--initial-cluster-state=existing";
@@ -48,27 +45,6 @@ pub(crate) const WITHOUT_LOG: &str = concat!(
     include_str!("../scripts/archive-etcd-data-without-wal.sh")
 );
 
-/// Enough to copy several gigabytes on a slow disk.
-const READ_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Reads the last revision from a node's disk. None if there is no data that etcd could start from.
-pub(crate) async fn revision(site: &Site, node: &NodeName) -> Result<Option<u64>, ReconcileError> {
-    let script = script_file!("../scripts/print-etcd-revision.sh").plain();
-    let script = adopted::with_etcdutl(site, node, &script).await?;
-    let read = session(site, node)?
-        .script(script)
-        .deadline(READ_TIMEOUT)
-        .run();
-    let text = read.await.map_err(|error| match error {
-        NodeError::Unreachable { .. } | NodeError::ConnectDeadline { .. } => error.into(),
-        _ => {
-            let why = chain(&error);
-            kept(node, format!("cannot read its etcd data: {why}"))
-        }
-    })?;
-    Ok(text.trim().parse().ok())
-}
-
 /// Refuses to delete a former member's data if it is newer than the other members'. They may have started over as a new
 /// cluster.
 pub(crate) async fn check_superseded(
@@ -76,7 +52,7 @@ pub(crate) async fn check_superseded(
     node: &NodeName,
     others: &Etcd,
 ) -> Result<(), ReconcileError> {
-    let own = revision(site, node).await?;
+    let own = check_database(site, node).await?.revision();
     superseded(own, others).map_err(|why| kept(node, why))
 }
 

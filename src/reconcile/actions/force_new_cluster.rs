@@ -8,15 +8,18 @@ use jiff::Timestamp;
 use regent_clients::etcd;
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
+use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodeKind;
 use regent_store::image::NodeImage;
 use serde::Serialize;
 
 use crate::actions::dispatch::Reconciler;
-use crate::actions::{etcd_data, kubeadm, shell, twin};
+use crate::actions::etcd_damage::check_database;
+use crate::actions::{kubeadm, shell, twin};
 use crate::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
 use crate::lookup::{kept, planned, session};
+use crate::observe::state::etcd::Database;
 use crate::observe::state::{Etcd, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe_etcd};
 use crate::operations::backup::OpenedBackup;
@@ -201,8 +204,8 @@ async fn observe_before_giving_up(site: &Site, node: &NodeName) -> Result<Etcd, 
 
 /// Stops a node whose member is given up, so that it cannot return with its old data. Its disk is kept.
 ///
-/// Checks again first: the member must not answer, and a quorum must survive without it. If no member answers, a node
-/// that is not `lost` must have data on its disk, or there must be a `backup`.
+/// Checks again first: the member must not answer, and a quorum must survive without it. Without a quorum, a node
+/// that is not `lost` must have a sound database, or there must be a `backup`.
 pub(crate) async fn set_aside(
     site: &Site,
     node: &NodeName,
@@ -213,17 +216,8 @@ pub(crate) async fn set_aside(
     if etcd.progress(node).is_some() {
         return Err(kept(node, "its etcd member answers"));
     }
-    if etcd.members.is_none() && !backup {
-        let others = site.plan.etcd_nodes().map(|other| &other.name);
-        let mut others = others.filter(|other| *other != node && !lost.contains(*other));
-        let left = match others.next() {
-            Some(other) => etcd_data::revision(site, other).await?,
-            None => None,
-        };
-        if left.is_none() {
-            let why = "no other node has data that etcd could start from";
-            return Err(kept(node, why));
-        }
+    if !etcd.quorum && !backup {
+        require_survivor(site, node, lost).await?;
     }
     let member = etcd.member(planned(site, node)?);
     if let Some(Err(why)) = member
@@ -241,6 +235,24 @@ pub(crate) async fn set_aside(
     }
     site.lab.forget_fault(node, None)?;
     Ok(())
+}
+
+/// Fails unless a node other than `node` and the `lost` ones has a sound database.
+async fn require_survivor(
+    site: &Site,
+    node: &NodeName,
+    lost: &BTreeSet<NodeName>,
+) -> Result<(), ReconcileError> {
+    let mut why = "no other node has data that etcd could start from".to_owned();
+    let others = site.plan.etcd_nodes().map(|other| &other.name);
+    for other in others.filter(|other| *other != node && !lost.contains(*other)) {
+        match check_database(site, other).await {
+            Ok(Database::Sound(_)) => return Ok(()),
+            Ok(database) => why += &format!("; {other}: {database}"),
+            Err(error) => why += &format!("; {}", chain(&error)),
+        }
+    }
+    Err(kept(node, why))
 }
 
 /// Stops the control plane of a host node, moves its etcd data aside and resets it, so that it can join again. Nothing
@@ -261,8 +273,8 @@ async fn set_member_aside(site: &Site, node: &NodeName) -> Result<(), ReconcileE
 /// Enough to move several gigabytes to another disk.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Turns the node's etcd data into a one-member cluster. Refuses if etcd has a quorum again, or another member has
-/// newer data.
+/// Turns the node's etcd data into a one-member cluster. Refuses if etcd has a quorum again, the node's database is
+/// damaged, or another member has newer data.
 pub(crate) async fn force_new_cluster(
     site: &Site,
     node: &NodeName,
@@ -271,23 +283,21 @@ pub(crate) async fn force_new_cluster(
     if etcd.quorum {
         return Err(kept(node, "etcd has a quorum again"));
     }
-    let own = etcd.progress(node);
-    let mut others = etcd.statuses.keys();
-    if let Some(other) = others.find(|other| etcd.progress(other) > own) {
-        return Err(kept(
-            node,
-            format!("the etcd member on {other} has newer data"),
-        ));
-    }
-    let status = etcd.statuses.get(node);
+    // A running member may not have read its damaged pages yet.
+    let on_disk = match check_database(site, node).await? {
+        Database::Sound(revision) => revision,
+        database => return Err(kept(node, database.to_string())),
+    };
     // A member that started after the quorum was lost does not answer.
-    let revision = match status {
-        Some(status) => Some(status.revision),
-        None => etcd_data::revision(site, node).await?,
-    };
-    let Some(revision) = revision else {
-        return Err(kept(node, "it has no data that etcd could start from"));
-    };
+    let status = etcd.statuses.get(node);
+    let revision = status.map_or(on_disk, |status| status.revision);
+    let others = etcd.statuses.keys();
+    for other in others.filter(|other| etcd.revision_of(other) > Some(revision)) {
+        if !matches!(check_database(site, other).await, Ok(Database::Damaged(_))) {
+            let why = format!("the etcd member on {other} has newer data");
+            return Err(kept(node, why));
+        }
+    }
     let term = status.map_or(String::new(), |status| format!(" of term {}", status.term));
     site.events.note(format!(
         "restoring etcd from the data on {node}, revision {revision}{term}: writes acknowledged after that are lost. The old \

@@ -3,6 +3,7 @@
 
 mod stream;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use regent_clients::etcd;
@@ -17,9 +18,11 @@ use regent_model::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
 use regent_model::wait::{self, Wait};
 
 use crate::ReconcileError;
+use crate::actions::etcd_damage::Starts;
 use crate::actions::kubeadm::{self, Spare};
 use crate::actions::{control_plane, etcd_data, load_balancer};
 use crate::lookup::{kept, known, leaving, planned, run_script, session};
+use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{Etcd, Stage};
 use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
 use crate::operations::{adopted, backup};
@@ -302,19 +305,26 @@ pub(crate) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
     Ok(())
 }
 
-/// Waits until etcd has a quorum and the members on these nodes answer. After a timeout, the next observation shows
-/// what is missing.
-pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> Result<(), ReconcileError> {
+/// Waits until etcd has a quorum and the members on these nodes answer, but not for members that have crashed. After a
+/// timeout, the next observation shows what is missing. Without a quorum, returns what these nodes have on their disks.
+pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> BTreeMap<NodeName, MemberDisk> {
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
     let wait = Wait::new(limit, PAUSE);
     loop {
         let etcd = observe_etcd(site, &[]).await;
+        let starts = Starts::observe(site, &etcd, nodes).await;
         let mut nodes = nodes.iter().filter_map(|name| site.plan.node(name));
-        let answers = |node| etcd.member(node).is_none_or(|member| etcd.answers(member));
+        let is_done = |node: &NodePlan| {
+            let answers = etcd.member(node).is_none_or(|member| etcd.answers(member));
+            answers || starts.crash(&node.name).is_some()
+        };
         // If the quorum is lost, every remaining member has reported its state by now.
         let settled = etcd.quorum || (etcd.members.is_some() && !etcd.can_agree());
-        if (settled && nodes.all(answers)) || !wait.again().await {
-            return Ok(());
+        if (settled && nodes.all(is_done)) || starts.rule_out_quorum() || !wait.again().await {
+            return match etcd.quorum {
+                true => BTreeMap::new(),
+                false => starts.check_disks(site).await,
+            };
         }
     }
 }

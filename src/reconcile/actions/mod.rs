@@ -10,6 +10,7 @@ pub(super) mod drain;
 pub(super) mod encryption;
 pub(super) mod endpoint;
 pub(super) mod endpoint_reachability;
+pub(super) mod etcd_damage;
 pub(super) mod etcd_data;
 pub(super) mod etcd_join_order;
 pub(super) mod etcd_patch;

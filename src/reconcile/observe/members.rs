@@ -237,6 +237,7 @@ pub(crate) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
         cluster: list.as_ref().map_or(0, |list| list.cluster),
         members: list.map(|list| list.members),
         statuses: answers.iter().filter_map(status).collect(),
+        disks: BTreeMap::new(),
     }
 }
 

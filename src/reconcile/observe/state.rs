@@ -1,7 +1,7 @@
 //! The observed state: the input of the [planner](crate::planner::next) and of the health checks. A missing
 //! answer is a value, so one unreachable node does not hide the others.
 
-mod etcd;
+pub(crate) mod etcd;
 pub(crate) mod kubeadm;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -91,6 +91,8 @@ impl ReconcileProgress {
                 self.given_up.remove(node);
                 self.set_aside.insert(node.clone());
             }
+            // Its disk is empty, so it has no member to wait for.
+            Action::Start(node) if self.set_aside.contains(node) => {}
             // These start or restart members, which need time again.
             Action::Start(_)
             | Action::Restore(_)

@@ -9,6 +9,7 @@ use regent_model::plan::{NodePlan, Plan, difference};
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
+use crate::actions::etcd_damage::Starts;
 use crate::actions::{dispatch, etcd_patch};
 use crate::control_loop::{check_reachable, recorded};
 use crate::observe::state::{ObservedState, ReconcileProgress};
@@ -122,10 +123,11 @@ pub async fn preview(
 ) -> Result<Preview, ReconcileError> {
     check_reachable(site.lab.paths(), wanted)?;
     let recorded = recorded(site)?;
-    let observed = ObservedState {
+    let mut observed = ObservedState {
         run,
         ..dispatch::look_for_preview(site).await?
     };
+    Box::pin(foresee_failed_wait(site, &mut observed)).await;
     let mut preview = Preview::from(wanted, recorded.as_ref(), &observed);
     if let Some(now) = &recorded {
         let obstacles = upgrade::obstacles_now(site, now, wanted, observed.run.removed_apis).await;
@@ -144,6 +146,22 @@ pub async fn preview(
     let report = Box::pin(preflight::check(site, &request)).await?;
     preview.refusals.extend(report.conclude(site));
     Ok(preview)
+}
+
+/// A preview assumes that silent members come back. If too many have crashed, it checks their disks, as the real run
+/// does after its wait.
+async fn foresee_failed_wait(site: &Site, observed: &mut ObservedState) {
+    if observed.etcd.quorum {
+        return;
+    }
+    let has_data = |node: &NodeName| observed.guest(node).is_some_and(|it| it.kubeadm.data);
+    let members = site.plan.etcd_nodes().map(|node| node.name.clone());
+    let holders: Vec<_> = members.filter(has_data).collect();
+    let starts = Starts::observe(site, &observed.etcd, &holders).await;
+    if starts.rule_out_quorum() {
+        observed.etcd.disks = starts.check_disks(site).await;
+        observed.run.waited = true;
+    }
 }
 
 impl fmt::Display for Preview {

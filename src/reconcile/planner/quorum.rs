@@ -10,6 +10,7 @@ use super::lost::give_up_command;
 use super::refusal::QuorumLoss;
 use super::{Action, Facts, Next, RefusalKind, leave};
 use crate::observe::state::Stage;
+use crate::observe::state::etcd::{Database, MemberDisk};
 
 /// Handles an etcd that has data, on the nodes `holders`, but no quorum.
 pub(super) fn recover(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan]) {
@@ -66,7 +67,11 @@ pub(super) fn recover(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan])
     let silent = voters.iter().filter(|(_, member)| !etcd.answers(member));
     let silent: Vec<_> = silent.map(|(name, _)| *name).collect();
     let loss = QuorumLoss::MembersSilent(&silent);
-    continue_without(facts, next, holders, &silent, loss);
+    // A silent member's database may be the best that is left.
+    let kept = best_to_keep(facts, holders).filter(|node| is_sound(facts, node));
+    let mut lost = silent.clone();
+    lost.retain(|name| silent.len() == 1 || kept.is_none_or(|node| node.name.as_str() != *name));
+    continue_without(facts, next, holders, &lost, loss);
 }
 
 /// Nodes in no plan that may run the missing members. An unfinished `up` created them. If no member list is available,
@@ -97,23 +102,33 @@ fn recover_without_answers(facts: &Facts<'_>, next: &mut Next, holders: &[&NodeP
         return;
     }
     let run = &facts.observed.run;
-    let left = holders.iter().filter(|node| !run.gives_up(&node.name));
-    let left: Vec<_> = left.map(|node| node.name.as_str()).collect();
-    let names = facts.wanted.etcd_nodes().map(|node| node.name.as_str());
-    let mut lost: Vec<_> = match left.first() {
-        Some(first) => names.filter(|name| name != first).collect(),
-        None => Vec::new(),
+    let Some(kept) = best_to_keep(facts, holders) else {
+        return continue_without(facts, next, holders, &[], QuorumLoss::NoAnswer);
     };
+    let others = facts
+        .wanted
+        .etcd_nodes()
+        .filter(|node| node.name != kept.name);
+    let mut lost: Vec<_> = others.map(|node| node.name.as_str()).collect();
     // The plan has a single member, and no longer lists the lost servers.
-    if lost.is_empty() && !left.is_empty() {
+    if lost.is_empty() {
         let gone = run.lost.iter().map(NodeName::as_str);
         lost.extend(gone.filter(|name| order(facts, name) == usize::MAX));
     }
-    let loss = QuorumLoss::NoAnswer {
-        holders: &left,
-        missing: &lost,
-    };
-    continue_without(facts, next, holders, &lost, loss);
+    continue_without(facts, next, holders, &lost, QuorumLoss::NoAnswer);
+}
+
+/// The best survivor that the user has not given up. Failing that, a sound one that the user should keep after all.
+fn best_to_keep<'a>(facts: &Facts<'a>, holders: &[&'a NodePlan]) -> Option<&'a NodePlan> {
+    let (run, holders) = (&facts.observed.run, holders.iter().copied());
+    let left = holders.clone().filter(|node| !run.gives_up(&node.name));
+    survivor(facts, left).or_else(|| survivor(facts, holders.filter(|node| is_sound(facts, node))))
+}
+
+/// Whether regent has checked a node's database, and found it sound.
+fn is_sound(facts: &Facts<'_>, node: &NodePlan) -> bool {
+    let database = facts.observed.etcd.database(&node.name);
+    matches!(database, Some(Database::Sound(_)))
 }
 
 /// Waits or refuses, and returns true, if a silent member may have newer data than the others. After the wait, the user
@@ -172,31 +187,75 @@ fn continue_without(
         let silent = facts.observed.etcd.progress(&node.name).is_none();
         lost.contains(&node.name.as_str()) || (silent && run.gives_up(&node.name))
     };
+    let (etcd, findings) = (&facts.observed.etcd, &describe_disks(facts, holders));
+    let is_unchecked = |node: &&NodePlan| {
+        let database = etcd.database(&node.name);
+        matches!(database, Some(Database::Unchecked(_))) && !run.gives_up(&node.name)
+    };
+    if holders.iter().any(is_unchecked) {
+        return next.refuse(RefusalKind::DatabaseUnchecked { findings });
+    }
     let others = holders.iter().copied().filter(|node| !is_lost(node));
-    let etcd = &facts.observed.etcd;
     // No disk is set aside until a survivor answers. If no member can answer, the survivor's disk is read first.
     let answers = |node: &&NodePlan| {
         let blank = lost.iter().all(|name| is_blank(facts, name));
-        blank || etcd.members.is_none() || etcd.progress(&node.name).is_some()
+        blank || etcd.members.is_none() || etcd.revision_of(&node.name).is_some()
     };
     let survivor = survivor(facts, others).filter(answers);
     if run.backup {
         return from_backup(facts, next, holders, survivor);
     }
-    let survivor = survivor.filter(|_| !lost.is_empty());
-    match survivor {
-        Some(survivor) if lost.iter().all(|name| is_named(facts, name)) => {
-            next.actions.extend(give_up(facts, lost, survivor));
-        }
-        _ => {
-            let recovery =
-                survivor.map(|survivor| (command_for(facts, lost), describe_data(facts, survivor)));
-            let recovery = recovery
-                .as_ref()
-                .map(|(command, data)| (&**command, &**data));
-            next.refuse(RefusalKind::NoQuorum { loss, recovery });
-        }
+    if let Some(survivor) = survivor
+        && !lost.is_empty()
+        && lost.iter().all(|name| is_named(facts, name))
+    {
+        return next.actions.extend(give_up(facts, lost, survivor));
     }
+    if are_all_damaged(facts, holders) {
+        let names: Vec<_> = holders.iter().map(|node| node.name.as_str()).collect();
+        let command = "restore --from FILE --identity KEY";
+        let command = give_up_command(facts, command, &names.join(","));
+        let is_stacked = facts.control_plane().all(|node| !node.external_etcd);
+        let restore = is_stacked.then_some(&*command);
+        return next.refuse(RefusalKind::AllDatabasesDamaged { findings, restore });
+    }
+    let named_by_mistake = || {
+        let sound = best_to_keep(facts, holders).filter(|node| is_sound(facts, node));
+        sound.filter(|node| !lost.contains(&node.name.as_str()))
+    };
+    let advised = survivor
+        .or_else(named_by_mistake)
+        .filter(|_| !lost.is_empty());
+    let recovery = advised.map(|node| (command_for(facts, lost), describe_data(facts, node)));
+    next.refuse(RefusalKind::NoQuorum {
+        loss,
+        findings,
+        recovery: recovery
+            .as_ref()
+            .map(|(command, data)| (&**command, &**data)),
+    });
+}
+
+/// Whether every member's node answers, and none has a sound database.
+fn are_all_damaged(facts: &Facts<'_>, holders: &[&NodePlan]) -> bool {
+    let is_useless = |node: &NodePlan| {
+        let database = facts.observed.etcd.database(&node.name);
+        matches!(database, Some(Database::Damaged(_))) || is_blank(facts, node.name.as_str())
+    };
+    !holders.is_empty() && facts.wanted.etcd_nodes().all(is_useless)
+}
+
+/// What regent has found on each checked disk, as a suffix for a refusal's problem.
+fn describe_disks(facts: &Facts<'_>, holders: &[&NodePlan]) -> String {
+    let describe = |node: &&NodePlan| {
+        let name = &node.name;
+        let MemberDisk { database, crash } = facts.observed.etcd.disks.get(name)?;
+        Some(match (database, crash) {
+            (Database::Damaged(_), _) | (_, None) => format!("; {name}: {database}"),
+            (_, Some(error)) => format!("; {name}: etcd exits ({error}), and {database}"),
+        })
+    };
+    holders.iter().filter_map(describe).collect()
 }
 
 /// Sets aside the lost nodes that could still come back. Once none is left, restarts etcd from the survivor's data.
@@ -249,7 +308,8 @@ fn from_backup(
     }
 }
 
-/// The fully joined node with the newest etcd data, by the raft term and index that its member reports.
+/// The fully joined node with the newest etcd data, by revision and then by raft term and index. A database that is
+/// damaged, or could not be checked, does not count.
 fn survivor<'a>(
     facts: &Facts<'a>,
     holders: impl Iterator<Item = &'a NodePlan>,
@@ -257,17 +317,21 @@ fn survivor<'a>(
     let etcd = &facts.observed.etcd;
     let joined: Vec<_> = holders
         .filter(|node| facts.at(node, Stage::Whole))
+        .filter(|node| etcd.database(&node.name).is_none() || is_sound(facts, node))
         .collect();
     // On a tie, the first node wins.
     let most = joined.into_iter().rev();
-    most.max_by_key(|node| etcd.progress(&node.name))
+    most.max_by_key(|NodePlan { name, .. }| {
+        let starts = etcd.disks.get(name).is_none_or(|disk| disk.crash.is_none());
+        (etcd.revision_of(name), etcd.progress(name), starts)
+    })
 }
 
 /// Names a node's etcd data in a message, with its revision if known.
 fn describe_data(facts: &Facts<'_>, node: &NodePlan) -> String {
     let name = &node.name;
-    match facts.observed.etcd.statuses.get(name) {
-        Some(status) => format!("the data on {name} (up to revision {})", status.revision),
+    match facts.observed.etcd.revision_of(name) {
+        Some(revision) => format!("the data on {name} (up to revision {revision})"),
         None => format!("the data on {name}"),
     }
 }

@@ -76,11 +76,8 @@ pub(super) enum QuorumLoss<'a> {
     DisksLost { nodes: Names<'a>, voting: usize },
     /// The member list is known, and these members do not answer.
     MembersSilent(Names<'a>),
-    /// No member answers. `holders` have data, and the first of them needs the members on `missing`.
-    NoAnswer {
-        holders: Names<'a>,
-        missing: Names<'a>,
-    },
+    /// No member answers.
+    NoAnswer,
 }
 
 type Names<'a> = &'a [&'a str];
@@ -88,7 +85,7 @@ type Names<'a> = &'a [&'a str];
 /// A refusal of the planner. A variant with a field `node` concerns that node only; the others stop all later rules.
 ///
 /// `evidence` says why regent knows that a cluster existed. `alternatives` comes from [`super::lost::alternatives`], and
-/// `command` from [`super::lost::give_up_command`].
+/// `command` from [`super::lost::give_up_command`]. `findings` has a clause for each disk that regent has checked.
 #[derive(Debug, Clone, Copy, derive_more::Display)]
 #[display("{}", Refusal::from(*self))]
 pub(super) enum RefusalKind<'a> {
@@ -167,7 +164,16 @@ pub(super) enum RefusalKind<'a> {
     /// `recovery` is the command that continues without the lost members, and the data that it would keep.
     NoQuorum {
         loss: QuorumLoss<'a>,
+        findings: &'a str,
         recovery: Option<(&'a str, &'a str)>,
+    },
+    /// `restore` is the command that restores a backup, if regent has backups for this etcd.
+    AllDatabasesDamaged {
+        findings: &'a str,
+        restore: Option<&'a str>,
+    },
+    DatabaseUnchecked {
+        findings: &'a str,
     },
     SilentMemberMayBeNewer {
         nodes: Names<'a>,

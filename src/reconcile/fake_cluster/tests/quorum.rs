@@ -152,6 +152,23 @@ fn a_rebooted_survivor_is_recovered() {
     });
 }
 
+/// A member that answers may not have read its damaged pages yet.
+#[test]
+fn etcd_never_continues_from_a_damaged_database() {
+    on_cluster(3, 0, async |bench| {
+        for node in ["m2", "m3"] {
+            bench.cut(node).await;
+        }
+        bench.write("m1", "var/lib/etcd/member/snap/db", "torn");
+        let (m1, m2) = ("m1".parse().unwrap(), "m2".parse().unwrap());
+        for action in [Action::SetAside(m2), Action::Revive(m1)] {
+            let error = bench.act(action).await.unwrap_err().to_string();
+            assert_contains(&error, "is damaged (Error: cannot unmarshal value)");
+        }
+        assert_eq!(bench.read("m1", "var/lib/etcd/member/snap/db"), "torn");
+    });
+}
+
 /// If no node has etcd's data, it is restored from a backup with the cluster's keys. That is refused while any node has
 /// data.
 #[test]

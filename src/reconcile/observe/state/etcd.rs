@@ -17,6 +17,41 @@ pub struct Etcd {
     pub cluster: u64,
     /// Each member's status, by node ([`Plan::members`]).
     pub statuses: BTreeMap<NodeName, MemberStatus>,
+    /// The disks of the nodes that have data. They are checked only once a wait for the quorum has failed.
+    pub disks: BTreeMap<NodeName, MemberDisk>,
+}
+
+/// What a member has on its disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberDisk {
+    /// The result of checking its database.
+    pub database: Database,
+    /// The error with which etcd exits. With a sound database, it is usually about the write-ahead log.
+    pub crash: Option<String>,
+}
+
+/// The result of opening a member's database and checking every page.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+pub enum Database {
+    /// It passed, and has this last revision.
+    #[display("its database is sound up to revision {_0}")]
+    Sound(u64),
+    /// It failed, with etcd's error.
+    #[display("its database is damaged ({_0})")]
+    Damaged(String),
+    /// The check could not run, with the reason.
+    #[display("its database could not be checked ({_0})")]
+    Unchecked(String),
+}
+
+impl Database {
+    /// The last revision of a sound database.
+    pub(crate) fn revision(&self) -> Option<u64> {
+        match self {
+            Self::Sound(revision) => Some(*revision),
+            Self::Damaged(_) | Self::Unchecked(_) => None,
+        }
+    }
 }
 
 impl Etcd {
@@ -90,6 +125,18 @@ impl Etcd {
         let status = self.statuses.get(node);
         let status = status.filter(|status| status.cluster == self.cluster)?;
         Some((status.term, status.raft_index))
+    }
+
+    /// A node's database, if regent has tried to check it.
+    pub(crate) fn database(&self, node: &NodeName) -> Option<&Database> {
+        self.disks.get(node).map(|disk| &disk.database)
+    }
+
+    /// A node's last revision, as its member reports it, or else as its sound database has it.
+    pub(crate) fn revision_of(&self, node: &NodeName) -> Option<u64> {
+        let status = self.progress(node).and(self.statuses.get(node));
+        let reported = status.map(|status| status.revision);
+        reported.or_else(|| self.database(node)?.revision())
     }
 
     /// The newest revision that any member has.

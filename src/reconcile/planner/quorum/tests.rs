@@ -1,6 +1,12 @@
+use regent_model::plan::Plan;
+
 use crate::fixture::assert_contains;
+use crate::observe::state::ObservedState;
+use crate::observe::state::etcd::Database::{self, Damaged, Sound, Unchecked};
+use crate::observe::state::etcd::MemberDisk;
 use crate::planner::fixture::{
-    actions, assert_refused, blank, cluster, fail_to_start, name, no_answers, no_quorum,
+    actions, assert_refused, at_rest, blank, cluster, fail_to_start, name, no_answers, no_quorum,
+    plan_with_etcd, planned,
 };
 use crate::planner::{Action, preview};
 
@@ -57,18 +63,121 @@ fn the_survivor_recovers_although_no_member_answers() {
     assert_eq!(actions(&plan, &observed), ["set aside m2"]);
 }
 
-/// Two nodes have data, and neither reports how much.
-#[test]
-fn the_user_chooses_between_two_silent_survivors() {
-    let (plan, mut observed) = cluster(3, 0);
-    blank(&mut observed, "m3");
+/// After a power loss no member answers, and the wait has ended with these disks.
+fn after_power_loss(plan: &Plan, databases: [Database; 3]) -> ObservedState {
+    let mut observed = at_rest(plan);
     no_answers(&mut observed);
     observed.run.waited = true;
-    observed.run.lost.insert(name("m3"));
-    let message = assert_refused(&plan, &observed, "to compare the data on m1, m2");
-    assert_contains(&message, "--accept-data-loss m2,m3");
+    for (node, database) in plan.etcd_nodes().zip(databases) {
+        let crash = None;
+        let disk = MemberDisk { database, crash };
+        observed.etcd.disks.insert(node.name.clone(), disk);
+    }
+    observed
+}
+
+fn torn() -> Database {
+    Damaged("panic: page 2 is torn".to_owned())
+}
+
+#[test]
+fn the_sound_member_is_kept_and_the_damaged_ones_are_named() {
+    for plan in [planned(3, 0), plan_with_etcd(3, 1, 0)] {
+        let nodes: Vec<_> = plan.etcd_nodes().map(|node| node.name.clone()).collect();
+        let [first, second, third] = &*nodes else {
+            panic!("{nodes:?}")
+        };
+        let mut observed = after_power_loss(&plan, [torn(), torn(), Sound(9)]);
+        let advice = format!(
+            "the data on {third} (up to revision 9) with `regent restore --accept-data-loss {first},{second}`"
+        );
+        let message = assert_refused(&plan, &observed, &advice);
+        for node in [first, second] {
+            let finding = format!("{node}: its database is damaged (panic: page 2 is torn)");
+            assert_contains(&message, &finding);
+        }
+        // Consent does not make a damaged database usable.
+        observed.run.lost = [second.clone(), third.clone()].into();
+        assert_refused(&plan, &observed, &advice);
+        observed.run.lost = [first.clone(), second.clone()].into();
+        let aside = [first, second].map(|node| format!("set aside {node}"));
+        assert_eq!(actions(&plan, &observed), aside);
+        // Their replacements have no member to wait for.
+        let rounds = preview(&plan, None, &observed).concat();
+        let is_etcds =
+            |action: &&Action| matches!(action, Action::AwaitEtcd(_) | Action::Revive(_));
+        assert_eq!(
+            rounds.iter().find(is_etcds),
+            Some(&Action::Revive(third.clone()))
+        );
+    }
+}
+
+/// A damaged write-ahead log keeps etcd from starting, but a restore reads only the database.
+#[test]
+fn the_newest_sound_database_is_advised_and_the_user_may_choose_another() {
+    let plan = planned(3, 0);
+    let crash = |observed: &mut ObservedState, node: &str| {
+        let disk = observed.etcd.disks.get_mut(&name(node)).unwrap();
+        disk.crash = Some("walpb: crc mismatch".to_owned());
+    };
+    let mut observed = after_power_loss(&plan, [Sound(9), Sound(9), Sound(8)]);
+    crash(&mut observed, "m1");
+    let message = assert_refused(&plan, &observed, "--accept-data-loss m1,m3");
+    assert_contains(&message, "m1: etcd exits (walpb: crc mismatch)");
+    crash(&mut observed, "m2");
+    assert_refused(&plan, &observed, "--accept-data-loss m2,m3");
+    observed.run.lost = ["m1", "m2"].map(name).into();
+    assert_eq!(actions(&plan, &observed), ["set aside m1", "set aside m2"]);
+}
+
+/// m1 was cut off from the others before they crashed.
+#[test]
+fn a_silent_member_with_newer_data_is_preferred_to_one_that_answers() {
+    let (plan, mut observed) = cluster(3, 0);
+    no_quorum(&mut observed);
+    observed.run.waited = true;
+    observed.etcd.statuses.retain(|node, _| *node == name("m1"));
+    observed.etcd.disks = after_power_loss(&plan, [Sound(1), Sound(9), torn()])
+        .etcd
+        .disks;
+    let advice = "the data on m2 (up to revision 9) with `regent restore --accept-data-loss m3`";
+    assert_refused(&plan, &observed, advice);
+}
+
+#[test]
+fn only_a_backup_helps_if_every_database_is_damaged() {
+    let plan = planned(3, 0);
+    let mut observed = after_power_loss(&plan, [torn(), torn(), torn()]);
+    observed.run.lost = ["m2", "m3"].map(name).into();
+    let advice = "`regent restore --from FILE --identity KEY --accept-data-loss m1,m2,m3`";
+    assert_refused(&plan, &observed, advice);
+    observed.run.backup = true;
+    assert_refused(
+        &plan,
+        &observed,
+        "name its nodes too: `--accept-data-loss m1`",
+    );
     observed.run.lost.insert(name("m1"));
-    assert_eq!(actions(&plan, &observed), ["set aside m1"]);
+    assert_eq!(actions(&plan, &observed).len(), 3);
+
+    let external = plan_with_etcd(3, 1, 0);
+    let observed = after_power_loss(&external, [torn(), torn(), torn()]);
+    assert_refused(&external, &observed, "restore etcd from its own snapshot");
+}
+
+#[test]
+fn an_unchecked_database_is_neither_kept_nor_offered_for_giving_up() {
+    let plan = planned(3, 0);
+    let unchecked = Unchecked("no space left on device".to_owned());
+    let mut observed = after_power_loss(&plan, [unchecked, Sound(9), torn()]);
+    for backup in [true, false] {
+        observed.run.backup = backup;
+        let message = assert_refused(&plan, &observed, "m1: its database could not be checked");
+        assert!(!message.contains("--accept-data-loss m"), "{message}");
+    }
+    observed.run.lost = ["m1", "m3"].map(name).into();
+    assert_eq!(actions(&plan, &observed), ["set aside m1", "set aside m3"]);
 }
 
 /// A firewall lets regent reach the API but not etcd. The healthy members must not be offered for giving up.

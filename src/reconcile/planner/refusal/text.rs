@@ -94,7 +94,13 @@ impl RefusalKind<'_> {
                  quorum"
                     .to_owned()
             }
-            Self::NoQuorum { loss, .. } => loss.problem(),
+            Self::NoQuorum { loss, findings, .. } => loss.problem() + findings,
+            Self::AllDatabasesDamaged { findings, .. } => {
+                format!("etcd has no quorum, and no member has a sound database{findings}")
+            }
+            Self::DatabaseUnchecked { findings } => {
+                format!("etcd has no quorum, and regent cannot tell which member to keep{findings}")
+            }
             Self::SilentMemberMayBeNewer { nodes, .. } => format!(
                 "the etcd member on {} does not answer, and may have newer data than the others",
                 nodes.join(", ")
@@ -239,14 +245,30 @@ impl RefusalKind<'_> {
             Self::NoQuorum {
                 loss,
                 recovery: None,
+                ..
             } => loss.fix().to_owned(),
             Self::NoQuorum {
                 loss,
                 recovery: Some((command, data)),
+                ..
             } => format!(
                 "{}; if they are permanently lost, continue from {data} with {command}",
                 loss.fix()
             ),
+            Self::AllDatabasesDamaged {
+                restore: Some(command),
+                ..
+            } => format!("nothing was removed; restore a backup with {command}"),
+            Self::AllDatabasesDamaged { restore: None, .. } => {
+                "nothing was removed; restore etcd from its own snapshot with `etcdutl snapshot \
+                 restore`"
+                    .to_owned()
+            }
+            Self::DatabaseUnchecked { .. } => {
+                "nothing was removed; fix what keeps regent from checking, then run `regent \
+                 restore`; to give up data unchecked, name its node with `--accept-data-loss`"
+                    .to_owned()
+            }
             Self::SilentMemberMayBeNewer { command, .. } => format!(
                 "nothing was removed; find the cause with `regent logs NODE`; if the node is \
                  permanently lost, name it too: {command}"
@@ -292,29 +314,13 @@ impl QuorumLoss<'_> {
                 voting.saturating_sub(nodes.len()),
                 voting / 2 + 1
             ),
-            Self::MembersSilent([]) => format!("{NO_QUORUM}: none of its members answers"),
+            Self::MembersSilent([]) | Self::NoAnswer => {
+                format!("{NO_QUORUM}: none of its members answers")
+            }
             Self::MembersSilent(nodes) => format!(
                 "{NO_QUORUM}: its members on {} do not answer",
                 nodes.join(", ")
             ),
-            Self::NoAnswer { holders, missing } => {
-                let needs = match (holders, missing) {
-                    ([first, ..], [_, ..]) => format!(
-                        " (the member on {first} cannot serve without {})",
-                        missing.join(", ")
-                    ),
-                    _ => String::new(),
-                };
-                let compare = match holders {
-                    [_, _, ..] => format!(
-                        "; to compare the data on {}, run `cp /var/lib/etcd/member/snap/db /var/tmp && \
-                 etcdutl snapshot status /var/tmp/db` on each",
-                        holders.join(", ")
-                    ),
-                    _ => String::new(),
-                };
-                format!("{NO_QUORUM}: none of its members answers{needs}{compare}")
-            }
         }
     }
 
@@ -323,7 +329,7 @@ impl QuorumLoss<'_> {
             Self::DisksLost { .. } => {
                 "nothing was removed; put the disks of these nodes back, then run `regent up`"
             }
-            Self::MembersSilent(_) | Self::NoAnswer { .. } => {
+            Self::MembersSilent(_) | Self::NoAnswer => {
                 "nothing was removed; find the cause with `regent logs NODE`, repair the node, \
                  then run `regent up`"
             }
