@@ -5,12 +5,11 @@ mod pacing;
 
 use regent_infra::lab::{LabPaths, Record};
 use regent_infra::site::Site;
-use regent_model::config::Endpoint;
 use regent_model::name::NodeName;
 use regent_model::plan::{Change, ChangeKind, Plan, Reach, difference};
 
 use crate::actions::dispatch::Reconciler;
-use crate::actions::{endpoint, node_settings, outside_dns, server_defaults};
+use crate::actions::{node_settings, outside_dns, server_defaults};
 use crate::error::refuse;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::operations::{adopted, upgrade};
@@ -144,9 +143,6 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErro
         Outcome::Unchanged => outcome,
         changed => changed,
     };
-    if site.plan.endpoint == Endpoint::None {
-        endpoint::forget_saved(site)?;
-    }
     site.lab.record_applied_plan(&site.plan)?;
     Ok(outcome)
 }

@@ -76,13 +76,6 @@ pub(crate) fn saved(site: &Site) -> BTreeSet<NodeName> {
     entries.filter_map(node).collect()
 }
 
-/// Deletes what [`save`] wrote, once the cluster is back at its old endpoint.
-pub(crate) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
-    let path = site.lab.paths().saved();
-    let removed = file::ignore_missing(std::fs::remove_dir_all(&path));
-    removed.map_err(|source| ReconcileError::File { path, source })
-}
-
 /// Reissues the API server's certificate with every planned name. The new files are moved over the old ones, so the
 /// running API server always has a certificate. It loads the new one within half a second.
 pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use regent_clients::kubernetes::{Leaving, NodeStatus, retry_within};
 use regent_infra::site::Site;
+use regent_model::config::Endpoint;
 use regent_model::event::chain;
 use regent_model::plan::Plan;
 
@@ -16,13 +17,24 @@ use crate::observe::state::Etcd;
 /// The user is waiting for an error, so the API gets only a moment.
 const API_RETRY: Duration = Duration::from_secs(2);
 
-/// Passes on the result of an operation. After an error it first uncordons nodes and reports the cluster's state.
+/// Passes on the result of an operation. After an error it first uncordons nodes, deletes saved keys that no rollback
+/// can need, and reports the cluster's state.
 pub(crate) async fn clean_up_on_error<T>(
     site: &Site,
     result: Result<T, ReconcileError>,
 ) -> Result<T, ReconcileError> {
-    if result.is_err() && site.lab.record().plan.is_some() {
+    if result.is_err()
+        && let Some(recorded) = site.lab.record().plan
+    {
         let (nodes, etcd) = futures::join!(uncordon(site), observe_etcd(site, &[]));
+        // Without a quorum, the saved snapshot may be the best copy of the data.
+        let is_final = recorded.endpoint != Endpoint::None || etcd.has_outgrown(&recorded);
+        if is_final
+            && etcd.quorum
+            && let Err(error) = site.lab.delete_saved_keys()
+        {
+            site.events.warn(chain(&error));
+        }
         let nodes = match nodes {
             Ok(nodes) => describe_nodes(&site.plan, &nodes),
             Err(error) => format!("the API does not answer ({})", chain(&error)),

@@ -28,7 +28,7 @@ pub(super) fn refuse_removal(facts: &Facts<'_>, next: &mut Next) {
 /// Switches the control-plane nodes. An API server loads a new certificate without a restart.
 pub(super) fn switch_control_plane(facts: &Facts<'_>, next: &mut Next) {
     let before = before(facts);
-    if let Some(before) = before {
+    if let Some(before) = before.filter(|plan| !facts.observed.etcd.has_outgrown(plan)) {
         let given_up = &facts.observed.run.given_up;
         let joined = before
             .nodes

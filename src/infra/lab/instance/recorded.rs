@@ -1,11 +1,12 @@
 //! Reads and updates a lab's record. An update fails if it cannot be written, or this process does not hold the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{self, File};
 use std::sync::{MutexGuard, PoisonError};
 
 use regent_clients::kubernetes::LabelsAndTaints;
 use regent_model::config::KubernetesVersion;
+use regent_model::file::ignore_missing;
 use regent_model::name::NodeName;
 use regent_model::plan::Plan;
 use regent_store::image::NodeImage;
@@ -70,7 +71,15 @@ impl Lab {
     /// Records that the cluster has reached an intermediate plan.
     #[doc(hidden)]
     pub fn record_applied_plan(&self, plan: &Plan) -> Result<(), LabError> {
-        self.change(|record| record.plan = Some(plan.clone()))
+        self.change(|record| record.plan = Some(plan.clone()))?;
+        self.delete_saved_keys()
+    }
+
+    /// Deletes the keys and etcd snapshots that were [saved](LabPaths::saved) before the endpoint moved. Once a plan is
+    /// recorded, the move has either finished or been rolled back.
+    pub fn delete_saved_keys(&self) -> Result<(), LabError> {
+        let path = self.paths().saved();
+        ignore_missing(fs::remove_dir_all(&path)).map_err(LabError::io("removing", &path))
     }
 
     /// Records this plan, which the cluster has reached first, as the rollback target of the running operation.
@@ -97,7 +106,8 @@ impl Lab {
             let connection = &mut record.connection;
             (connection.machines, connection.adopted) = machines(None, plan);
             connection.hosts = hosts(connection, plan);
-        })
+        })?;
+        self.delete_saved_keys()
     }
 
     /// Adds the addresses of `wanted` to the forwarded ones, before a child command may apply that plan: the waiting

@@ -136,9 +136,34 @@ fn one_becomes_three() {
         assert_healthy(&bench, "it moved").await;
         assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
         assert_eq!(bench.truth.members()[0].id, only[0].id);
-        let saved = bench.site().lab.paths().saved();
-        assert!(saved.join("m1.tar").exists() && saved.join("m1.db").exists());
+        assert!(!bench.site().lab.paths().saved().exists());
         assert_fails(bench.up_alone().await, &["loadBalancer → none"]);
+    });
+}
+
+#[test]
+fn the_saved_keys_stay_only_while_a_rollback_is_possible() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0);
+        bench.up_alone().await.unwrap();
+        let saved = bench.site().lab.paths().saved();
+        let mut single = mistaken(&bench);
+        single.nodes = bench.planned(|spec| spec.control_plane.count = 1).nodes;
+        bench.up_to(&single).await.unwrap_err();
+        assert!(saved.join("m1.tar").exists() && saved.join("m1.db").exists());
+
+        // This run fails after etcd has grown.
+        bench.up_to(&mistaken(&bench)).await.unwrap_err();
+        assert_eq!(bench.truth.members().len(), 3);
+        assert!(!saved.exists());
+        bench.steps();
+        bench.up().await.unwrap();
+        assert!(!bench.steps().contains("save"));
+
+        // As an earlier release left them.
+        regent_testing::write_file(saved.join("m1.tar"), "keys");
+        assert_eq!(bench.up().await.unwrap(), Outcome::Unchanged);
+        assert!(!saved.exists());
     });
 }
 

@@ -119,6 +119,11 @@ impl Etcd {
             .collect()
     }
 
+    /// Whether a member outside this plan votes. A move from that plan's endpoint can then not be rolled back.
+    pub(crate) fn has_outgrown(&self, plan: &Plan) -> bool {
+        self.unplanned(&[plan]).iter().any(|member| !member.learner)
+    }
+
     /// The raft term and index that a node's member reports. `None`, which sorts lowest, if it is silent or belongs to
     /// another cluster.
     pub fn progress(&self, node: &NodeName) -> Option<(u64, u64)> {
