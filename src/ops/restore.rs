@@ -1,12 +1,11 @@
 //! `regent restore`: recovers from the permanent loss of etcd's quorum, from a surviving member or a backup.
 
-use std::fs;
-use std::io::ErrorKind;
-
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_adopt::limits::Operation;
 use regent_clients::kubernetes;
 use regent_infra::lab::Record;
+use regent_infra::site::Site;
+use regent_model::config::Architecture;
 use regent_model::name::NodeName;
 use regent_model::plan::Plan;
 use regent_reconcile::{self as reconcile, BackupError, OpenedBackup, Preview, Restored};
@@ -41,37 +40,21 @@ pub(crate) struct VersionMismatch {
 }
 
 impl BackupSource {
-    /// Checks that both files exist, before an image is built. Opens neither, because a pipe can be read only once.
+    /// The checks that need neither age nor a cluster.
     pub(crate) fn check(&self) -> Result<(), BackupError> {
-        for path in [&self.from, &self.identity] {
-            let exists = fs::metadata(path).and_then(|file| match file.is_dir() {
-                true => Err(ErrorKind::IsADirectory.into()),
-                false => Ok(()),
-            });
-            exists.map_err(|source| BackupError::Read {
-                path: path.clone(),
-                source,
-            })?;
-        }
-        Ok(())
+        OpenedBackup::check_files(&self.from, &self.identity)
     }
 
     /// Decrypts and validates the backup. The CA in the lab's `kubeconfig` shows whether it is of the same cluster.
     pub(super) fn open(
         &self,
-        image: &NodeImage,
+        age: &Utf8Path,
         plan: &Plan,
         kubeconfig: &Utf8Path,
     ) -> Result<OpenedBackup, CommandError> {
         let trusted = kubernetes::authority(self.known_by.as_deref().unwrap_or(kubeconfig));
         // The version is checked last: its hints must not advise removing a cluster for a backup that is of no use.
-        let backup = OpenedBackup::open_any_version(
-            &self.from,
-            &self.identity,
-            image,
-            plan,
-            trusted.as_deref(),
-        )?;
+        let backup = OpenedBackup::open(&self.from, &self.identity, age, plan, trusted.as_deref())?;
         let Err(error) = backup.check_version(&self.from, plan) else {
             return Ok(backup);
         };
@@ -93,8 +76,23 @@ pub(crate) struct Options {
     pub(crate) backup: Option<BackupSource>,
 }
 
+impl Options {
+    fn open_backup(
+        &self,
+        site: &Site,
+        image: &NodeImage,
+    ) -> Result<Option<OpenedBackup>, CommandError> {
+        let Some(backup) = &self.backup else {
+            return Ok(None);
+        };
+        let age = image.program("age", Architecture::Amd64)?;
+        backup.open(&age, &site.plan, &site.kubeconfig()).map(Some)
+    }
+}
+
 /// Restores etcd's quorum, and then reconciles the cluster.
 pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
+    options.backup.iter().try_for_each(BackupSource::check)?;
     limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;
     session.on_site(INTERRUPTED, LockMode::Change, async |site| {
@@ -102,8 +100,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, Comma
             ops::retain(&site.lab, &session.store, image)?;
         }
         let image = boot_image(&site)?;
-        let open = |backup: BackupSource| backup.open(&image, &site.plan, &site.kubeconfig());
-        let backup = options.backup.map(open).transpose()?;
+        let backup = options.open_backup(&site, &image)?;
         let lost = known_nodes(&site.plan, options.accept_data_loss)?;
         Ok(reconcile::restore(&site, &image, &lost, backup).await?)
     })
@@ -111,12 +108,12 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, Comma
 
 /// The steps that [`run`] would take.
 pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
+    options.backup.iter().try_for_each(BackupSource::check)?;
     limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         let image = built.map_or_else(|| boot_image(&site), Ok)?;
-        let open = |backup: BackupSource| backup.open(&image, &site.plan, &site.kubeconfig());
-        let backup = options.backup.map(open).transpose()?;
+        let backup = options.open_backup(&site, &image)?;
         let lost = known_nodes(&site.plan, options.accept_data_loss)?;
         Ok(reconcile::preview_restore(&site, lost, backup.is_some()).await?)
     })
@@ -146,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_mistyped_backup_path_is_reported_early() {
-        let root = TempDir::with(&[("key.txt", "AGE-SECRET-KEY-1")]);
+        let root = TempDir::with(&[("key.txt", "age-encryption.org/v1\n")]);
         let key = root.join("key.txt");
         let check = |from: &Utf8Path, identity: &Utf8Path| {
             let backup = BackupSource {

@@ -22,7 +22,9 @@ use regent_infra::site::Overrides;
 use regent_model::config::{Connect, DriverChoice, DriverDecision, KubernetesVersion, Machine};
 use regent_model::name::NodeName;
 use regent_model::plan::Plan;
-use regent_reconcile::{self as reconcile, Preview, ReconcileError, ReconcileProgress, UpOptions};
+use regent_reconcile::{
+    self as reconcile, OpenedBackup, Preview, ReconcileError, ReconcileProgress, UpOptions,
+};
 
 use super::limits::{self, Screened};
 use super::{
@@ -173,6 +175,7 @@ impl<'a> Up<'a> {
 
     /// The steps towards the plan, followed by those of the conversions.
     fn preview(&self) -> Result<Preview, CommandError> {
+        open_backup(self.session, &self.paths, &self.plan, self.backup.as_ref())?;
         let conversions = self.conversions.preview(self)?;
         let mut steps = steps_towards(self, &self.plan, self.progress())?;
         for mut later in conversions {
@@ -293,10 +296,9 @@ pub(crate) fn apply(
 ) -> Result<reconcile::Outcome, CommandError> {
     // The lab may have been removed or changed since the file was read.
     ops::load::carry_over(paths, &mut plan);
+    let backup = open_backup(session, paths, &plan, backup)?;
     let image = session.image_for_up(paths, &plan, accepted.renewal, backup.is_some())?;
     ops::addons::prepare(session, paths, &image, &mut plan)?;
-    let backup = backup.map(|backup| backup.open(&image, &plan, &paths.kubeconfig()));
-    let backup = backup.transpose()?;
     if plan.connect.remote().is_none() {
         session.warn_of_emulation(&plan, &image)?;
     }
@@ -321,6 +323,24 @@ pub(crate) fn apply(
         };
         Ok(session.or_interrupt(left, up).await??)
     })
+}
+
+/// Decrypts and checks the backup, if there is one.
+fn open_backup(
+    session: &Session,
+    paths: &LabPaths,
+    plan: &Plan,
+    backup: Option<&BackupSource>,
+) -> Result<Option<OpenedBackup>, CommandError> {
+    let Some(backup) = backup else {
+        return Ok(None);
+    };
+    if let Some(refusal) = OpenedBackup::refusal(plan) {
+        return Err(ReconcileError::Refused(vec![refusal]).into());
+    }
+    backup
+        .open(&session.age(plan)?, plan, &paths.kubeconfig())
+        .map(Some)
 }
 
 /// The Kubernetes version that an unfinished upgrade can still be rolled back to.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use regent::image::{Lock, NodeImage};
+use regent::image::Lock;
 use regent::lab::{Record, Secrets};
 use regent::plan::Plan;
 use regent::recipe::{self, BackupError, OpenedBackup};
@@ -117,9 +117,9 @@ fn backup(name: &str, plan: &Plan) -> Result<OpenedBackup, BackupError> {
     fs::create_dir_all(age.parent().unwrap()).unwrap();
     fs::write(&age, "#!/bin/sh\nexec gzip -d\n").unwrap();
     fs::set_permissions(&age, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut image: NodeImage = record("lab").0.image.unwrap();
-    image.root = scratch.path().to_owned();
-    OpenedBackup::open(&fixture(name), &age, &image, plan, None)
+    let opened = OpenedBackup::open(&fixture(name), &age, &age, plan, None)?;
+    opened.check_version(&fixture(name), plan)?;
+    Ok(opened)
 }
 
 #[test]

@@ -125,8 +125,12 @@ done
         "--from backup.age --identity other.txt",
         "--from half.age --identity key.txt",
     ] {
-        lab.refuses(&format!("up {wrong}"), FAILED, &["age cannot decrypt"])?;
+        for up in ["up --dry-run", "up"] {
+            lab.refuses(&format!("{up} {wrong}"), FAILED, &["age cannot decrypt"])?;
+        }
     }
+    // A password manager passes the key through a pipe.
+    lab.shell("bash -c 'regent up --dry-run --from backup.age --identity <(cat key.txt)'")?;
     lab.run(&format!("up {FROM_BACKUP}"))?;
     is_as_backed_up(lab)?;
     equal(identity()?, before)?;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
 use regent_infra::lab::{LabPaths, Record};
-use regent_model::config::KubeProxyMode;
+use regent_model::config::{Architecture, KubeProxyMode};
 use regent_model::plan::Plan;
+use regent_model::program;
 use regent_store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
 use super::Session;
@@ -52,6 +53,19 @@ impl Session<'_> {
             recorded => recorded,
         };
         self.complete_image(plan, kept, needs)
+    }
+
+    /// This machine's age, or else the store's. No node image is built for it.
+    pub(crate) fn age(&self, plan: &Plan) -> Result<Utf8PathBuf, CommandError> {
+        if let Some(age) = program::find("age") {
+            return Ok(age);
+        }
+        let needs = Needs {
+            root: false,
+            parts: [(HostPart::Backup, Architecture::Amd64)].into(),
+        };
+        let image = self.complete_image(plan, None, needs)?;
+        Ok(image.program("age", Architecture::Amd64)?)
     }
 
     /// Adds host parts to the recorded image of an opened lab, for all its host nodes and adopted nodes. The lab

@@ -116,6 +116,11 @@ pub async fn restore(
         }
     }
     let outcome = finish(&run).await?;
+    if run.backup.is_some() && !run.survivor.initialized() {
+        site.events.warn(
+            "the backup was not restored in this run: etcd started from the data on its nodes",
+        );
+    }
     Ok(Restored {
         outcome,
         survivor: run.survivor.into_inner(),
@@ -132,7 +137,8 @@ pub async fn preview_restore(
     lost: BTreeSet<NodeName>,
     backup: bool,
 ) -> Result<Preview, ReconcileError> {
-    if let Some(refusal) = refusal(site, backup).await {
+    // With a backup, the preview asks this itself.
+    if !backup && let Some(refusal) = refusal(site, false).await {
         return Ok(Preview::new(Vec::new(), vec![refusal]));
     }
     let run = ReconcileProgress {
@@ -144,22 +150,14 @@ pub async fn preview_restore(
 }
 
 /// The reason not to restore, if any: etcd has a quorum, or a backup cannot be used with this etcd.
-async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
-    let external = site.plan.control_plane().any(|node| node.external_etcd);
-    let (problem, fix) = if observe_etcd(site, &[]).await.quorum {
-        (
+pub(crate) async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
+    if observe_etcd(site, &[]).await.quorum {
+        return Some(Refusal::of_cluster(
             "etcd has a quorum and every acknowledged write, so there is nothing to restore",
             "run `regent up` to repair the cluster",
-        )
-    } else if backup && external {
-        (
-            "regent's backups are for a stacked etcd, but this cluster's etcd is external",
-            "restore etcd from its own snapshot with `etcdutl snapshot restore`",
-        )
-    } else {
-        return None;
-    };
-    Some(Refusal::of_cluster(problem, fix))
+        ));
+    }
+    OpenedBackup::refusal(&site.plan).filter(|_| backup)
 }
 
 /// curl's exit statuses for a member that is not ready: connection refused, an HTTP error, a timeout, or (the last

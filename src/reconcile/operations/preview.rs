@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
 use crate::actions::etcd_damage::Starts;
-use crate::actions::{dispatch, etcd_patch};
+use crate::actions::{dispatch, etcd_patch, force_new_cluster};
 use crate::control_loop::{check_reachable, recorded};
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::operations::{reconfiguration, recreation, upgrade};
@@ -122,6 +122,11 @@ pub async fn preview(
     run: ReconcileProgress,
 ) -> Result<Preview, ReconcileError> {
     check_reachable(site.lab.paths(), wanted)?;
+    if run.backup
+        && let Some(refusal) = force_new_cluster::refusal(site, true).await
+    {
+        return Ok(Preview::new(Vec::new(), vec![refusal]));
+    }
     let recorded = recorded(site)?;
     let mut observed = ObservedState {
         run,

@@ -11,7 +11,9 @@ use crate::fake_cluster::bench::Bench;
 use crate::fake_cluster::power::wipe;
 use crate::fixture::{assert_contains, assert_fails};
 use crate::operations::adopted::LENT;
-use crate::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
+use crate::{
+    Action, Backup, Outcome, ReconcileError, ReconcileProgress, back_up, defragment, preview,
+};
 
 /// m1 lost its disk, and the plan has no other node. The data must not be reported as lost while the others still serve
 /// it.
@@ -177,6 +179,13 @@ fn a_backup_restores_a_cluster_without_data() {
         let backup = bench.backup();
         let result = bench.restore(Some(&backup), &[]).await;
         assert_fails(result, &["etcd has a quorum"]);
+        // `up --dry-run --from` refuses it too.
+        let run = ReconcileProgress {
+            backup: true,
+            ..ReconcileProgress::default()
+        };
+        let foreseen = preview(&bench.site(), &bench.truth.plan, run).await;
+        assert_contains(&foreseen.unwrap().to_string(), "etcd has a quorum");
         for node in ["m2", "m3"] {
             bench.cut(node).await;
             wipe(&bench.disk(node));

@@ -3,8 +3,9 @@
 mod about;
 mod files;
 
-use std::io::{self, Read as _, Write as _};
-use std::process::{Command, Stdio};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,19 +13,19 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::node::NodeFile;
 use regent_infra::site::Site;
 use regent_model::certificate;
-use regent_model::config::{Architecture, KubernetesVersion};
+use regent_model::config::KubernetesVersion;
 use regent_model::file;
 use regent_model::file::format::FormatError;
 use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
 use regent_model::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
 use regent_model::sha256::{Sha256, hex};
-use regent_store::image::NodeImage;
 use serde_json::json;
 
 use self::about::{About, FORMAT};
 use self::files::Files;
-use crate::ReconcileError;
+use super::AGE_HEADER;
+use crate::{ReconcileError, Refusal};
 
 /// A decrypted and checked backup. It contains the cluster's keys, so it stays in memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -88,31 +89,50 @@ pub enum BackupError {
 }
 
 impl OpenedBackup {
-    /// Decrypts a backup with the key in the file `identity`, using the age binary of the node image, and checks it.
-    /// `trusted` is the cluster's CA certificate (PEM), if the lab knows it.
+    /// The reason why no backup can be restored into a plan's cluster, if there is one.
+    pub fn refusal(plan: &Plan) -> Option<Refusal> {
+        let is_external = plan.control_plane().any(|node| node.external_etcd);
+        is_external.then(|| {
+            Refusal::of_cluster(
+                "regent's backups are for a stacked etcd, but this cluster's etcd is external",
+                "restore etcd from its own snapshot with `etcdutl snapshot restore`",
+            )
+        })
+    }
+
+    /// Finds a missing file or one that is not encrypted with age, before anything is built. Opens only regular files,
+    /// because a pipe can be read only once.
+    ///
+    /// # Errors
+    /// When either file cannot be read, or the backup does not begin as age's files do.
+    pub fn check_files(path: &Utf8Path, identity: &Utf8Path) -> Result<(), BackupError> {
+        let start = read_start(path)?;
+        read_start(identity)?;
+        let is_age = |start: Vec<u8>| {
+            start.starts_with(AGE_HEADER) || start.trim_ascii_start().starts_with(ARMOR_HEADER)
+        };
+        match start.is_none_or(is_age) {
+            true => Ok(()),
+            false => Err(BackupError::Damaged {
+                path: path.to_owned(),
+                what: "it is not an age file".to_owned(),
+            }),
+        }
+    }
+
+    /// Decrypts a backup with the program `age` and the key in the file `identity`, and checks all but its
+    /// [version](Self::check_version). `trusted` is the cluster's CA certificate (PEM), if the lab knows it.
     ///
     /// # Errors
     /// When it cannot be decrypted, is damaged, or is not of this plan's cluster.
     pub fn open(
         path: &Utf8Path,
         identity: &Utf8Path,
-        image: &NodeImage,
+        age: &Utf8Path,
         plan: &Plan,
         trusted: Option<&[u8]>,
     ) -> Result<Self, BackupError> {
-        Self::read(path, &decrypted(path, identity, image)?, plan, trusted)
-    }
-
-    /// Like [`open`](Self::open), without [`check_version`](Self::check_version).
-    #[doc(hidden)]
-    pub fn open_any_version(
-        path: &Utf8Path,
-        identity: &Utf8Path,
-        image: &NodeImage,
-        plan: &Plan,
-        trusted: Option<&[u8]>,
-    ) -> Result<Self, BackupError> {
-        Self::read_any_version(path, &decrypted(path, identity, image)?, plan, trusted)
+        Self::read_any_version(path, &decrypted(path, identity, age)?, plan, trusted)
     }
 
     /// Refuses a backup of another Kubernetes version than the plan's.
@@ -170,6 +190,7 @@ impl OpenedBackup {
     }
 
     /// Checks a decrypted backup.
+    #[cfg(test)]
     fn read(
         path: &Utf8Path,
         archive: &[u8],
@@ -302,37 +323,38 @@ pub(super) fn version_in(archive: &[u8]) -> Option<KubernetesVersion> {
     Files(unpacked(archive).ok()?).kubernetes()
 }
 
-fn decrypted(
-    path: &Utf8Path,
-    identity: &Utf8Path,
-    image: &NodeImage,
-) -> Result<Vec<u8>, BackupError> {
-    let read = |path: &Utf8Path| {
-        std::fs::read(path).map_err(|source| BackupError::Read {
-            path: path.to_owned(),
-            source,
-        })
+/// The first line of what `age --armor` writes.
+const ARMOR_HEADER: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
+
+fn read_error(path: &Utf8Path) -> impl FnOnce(io::Error) -> BackupError {
+    let path = path.to_owned();
+    |source| BackupError::Read { path, source }
+}
+
+/// The first bytes of a regular file. None for a pipe.
+fn read_start(path: &Utf8Path) -> Result<Option<Vec<u8>>, BackupError> {
+    let read = || {
+        let kind = path.metadata()?.file_type();
+        if !kind.is_file() && !kind.is_dir() {
+            return Ok(None);
+        }
+        let mut start = Vec::new();
+        File::open(path)?.take(1024).read_to_end(&mut start)?;
+        Ok(Some(start))
     };
-    let sealed = read(path)?;
-    // Reports an unreadable identity here, because age's own message names a flag that the user did not pass.
-    read(identity)?;
+    read().map_err(read_error(path))
+}
+
+fn decrypted(path: &Utf8Path, identity: &Utf8Path, age: &Utf8Path) -> Result<Vec<u8>, BackupError> {
+    let sealed = File::open(path).map_err(read_error(path))?;
     let sealed_by = |said: String| BackupError::Sealed {
         path: path.to_owned(),
         said,
     };
-    let age = image.program("age", Architecture::Amd64);
-    let mut child = Command::new(age.map_err(|error| sealed_by(error.to_string()))?)
+    let output = Command::new(age)
         .args(["--decrypt", "--identity", identity.as_str()])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| sealed_by(error.to_string()))?;
-    let input = child.stdin.take();
-    let writer = std::thread::spawn(move || input.map(|mut input| input.write_all(&sealed)));
-    let output = child.wait_with_output();
-    // If age did not read its input, its own error says why.
-    let _ = writer.join();
+        .stdin(sealed)
+        .output();
     let output = output.map_err(|error| sealed_by(error.to_string()))?;
     match output.status.success() {
         true => Ok(output.stdout),
