@@ -12,6 +12,7 @@ use crate::actions::dispatch::Reconciler;
 use crate::actions::{node_settings, outside_dns, server_defaults};
 use crate::error::refuse;
 use crate::observe::state::{ObservedState, ReconcileProgress};
+use crate::operations::backup::history;
 use crate::operations::{adopted, upgrade};
 use crate::planner::decide;
 use crate::{Action, ReconcileError, confirm_traffic, lab_services};
@@ -144,6 +145,7 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErro
         changed => changed,
     };
     site.lab.record_applied_plan(&site.plan)?;
+    Box::pin(history::share(site)).await;
     Ok(outcome)
 }
 

@@ -155,6 +155,7 @@ pub fn recovery() -> Vec<Journey> {
             Long(settings::deleted_objects_and_images_come_back),
             Long(settings::a_new_image_is_loaded_and_a_late_patch_refused),
             Long(backup::backups_are_taken_on_schedule),
+            Long(backup::older_backups_outlive_their_node),
             Long(backup::a_backup_is_taken_on_demand),
             Release(backup::a_twin_starts_from_the_backup),
             Long(backup::a_backup_replaces_lost_disks),

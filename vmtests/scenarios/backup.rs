@@ -37,28 +37,42 @@ pub fn a_backup_recreates_the_cluster(lab: &Lab) -> Result {
     lab.run("up").map(drop)
 }
 
-/// Only root may read the file, and a node keeps no more files than configured. On a busy machine the next node may
-/// also have taken a backup before it learned of the first.
+/// Every control-plane node has a backup. Only root may read the file, and a node keeps no more files than configured.
 pub fn backups_are_taken_on_schedule(lab: &Lab) -> Result {
     let list = "cd /var/lib/regent/backups 2>/dev/null || exit 0; for one in *; do [ ! -e \"$one\" ] || stat -c '%a %n' \"$one\"; done";
     // The timer first fires a minute after it is installed. While a node takes a backup, it has two.
     eventually_within(Duration::from_secs(300), || {
-        let mut lists = MASTERS
+        let lists = MASTERS
             .into_iter()
             .map(|node| lab.ssh(node, list))
             .collect::<Result<Vec<_>>>()?;
-        lists.retain(|list| !list.is_empty());
         let start = format!("600 {}-", lab.name());
         let is_one = |list: &String| {
             list.lines().count() == 1 && list.starts_with(&start) && list.ends_with("Z.age\n")
         };
         expect(
-            !lists.is_empty() && lists.iter().all(is_one),
-            format_args!("one private backup: {lists:?}"),
+            lists.iter().all(is_one),
+            format_args!("one private backup on each node: {lists:?}"),
         )
     })?;
     let backups = &lab.json("status")?["backups"];
     expect(backups["newest"].is_string(), backups)
+}
+
+/// Only m1 has a backup from before a CA rotation. It is longer than the pieces in which regent copies it.
+pub fn older_backups_outlive_their_node(lab: &Lab) -> Result {
+    let old = format!(
+        "/var/lib/regent/backups/{}-00000000-20200101T000000Z.age",
+        lab.name()
+    );
+    let describe = format!("sha256sum {old}; stat -c %a {old}");
+    let make = format!("umask 077; head -c 40000000 /dev/urandom >{old}; {describe}");
+    let original = lab.ssh("m1", &make)?;
+    lab.run("replace m1")?;
+    for node in MASTERS {
+        equal(&lab.ssh(node, &format!("{describe}; rm {old}"))?, &original)?;
+    }
+    Ok(())
 }
 
 pub fn a_backup_is_taken_on_demand(lab: &Lab) -> Result {

@@ -392,8 +392,7 @@ section! {
         /// The age public key that backups are encrypted to, as printed by `age-keygen` (Debian package `age`). Setting
         /// it enables backups.
         recipient "recipient": Option<Recipient> = None, optional_word(), omit "Option::is_none";
-        /// The interval between backups. The first control-plane node whose etcd responds takes the backup, without
-        /// needing regent.
+        /// The interval between backups. Each control-plane node takes its own, without needing regent.
         every "every": Period = Period::hours(6), word();
         /// The number of backups that each control-plane node keeps.
         keep "keep": u8 = 14, whole(1..=u8::MAX);

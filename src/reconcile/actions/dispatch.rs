@@ -27,7 +27,7 @@ use crate::lookup::connect_api;
 use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
-use crate::operations::backup::OpenedBackup;
+use crate::operations::backup::{OpenedBackup, history};
 use crate::operations::{rotate, upgrade};
 use crate::{Action, Check, ReconcileError, lookup, preflight};
 
@@ -285,6 +285,8 @@ impl<'a> Reconciler<'a> {
                 // This includes an adopted node: it keeps its disk, but pods that need its data could not run anywhere.
                 unless_api_is_down(preflight::guard_disk(site, &kubernetes, node).await)?;
                 endpoint_reachability::check_not_needed(site, node).await?;
+                // Done again before the removal. Here, a failure still leaves the node in service.
+                Box::pin(history::hand_over(site, node)).await?;
                 drain::drain(site, &kubernetes, node).await
             }
             Action::Stay(node) => {

@@ -203,12 +203,7 @@ pub(crate) async fn remove(
             _ => {}
         }
     }
-    if was
-        .as_ref()
-        .is_some_and(|plan| plan.role == NodeRole::ControlPlane)
-    {
-        backup::back_up_before_removal(site, node).await;
-    }
+    Box::pin(backup::history::hand_over(site, node)).await?;
     load_balancer::hand_over(site, node).await?;
     let record = site.lab.record();
     let next = record.target().or(record.plan.as_ref());

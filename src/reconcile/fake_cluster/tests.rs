@@ -1,6 +1,7 @@
 //! Creates clusters, with and without kills on the way.
 
 mod authorities;
+mod backup_history;
 mod certificates;
 mod damage;
 mod end_to_end;

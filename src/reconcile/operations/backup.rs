@@ -1,6 +1,7 @@
 //! Backups, which are made on a control-plane node and checked on this machine.
 
 pub mod assembled;
+pub(crate) mod history;
 mod opened;
 
 use std::time::Duration;
@@ -15,19 +16,19 @@ use regent_infra::node::Command;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::{ClusterName, NodeName};
-use regent_model::plan::render::backup::{prune, rejected, script_for};
+use regent_model::plan::render::backup::{prune, rejected, script};
 use regent_model::plan::{BackupPlan, NodePlan, Plan};
 use regent_model::sha256::Sha256;
 
 use crate::ReconcileError;
 use crate::actions::control_plane;
-use crate::lookup::{known, node_file, planned, run_script, session};
+use crate::lookup::{node_file, planned, run_script, session};
 use crate::operations::adopted::{self, LENT};
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Restarts the backup timer, which then makes a backup within two minutes. Used when older backups become useless.
+/// Restarts the backup timer, which then makes a backup within minutes. Used when older backups become useless.
 /// Adopted nodes have no timer.
 pub(crate) const BACK_UP_SOON: &str = "systemctl try-restart regent-backup.timer || true\n";
 
@@ -54,7 +55,7 @@ pub struct Backup {
 /// # Errors
 /// When no control-plane node is fully joined, the backup cannot be made or read, or a restore would refuse it.
 pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
-    let (node, backup) = make(site, None).await?;
+    let (node, backup) = make(site).await?;
     let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
     let read = read.deadline(BACKUP_TIMEOUT).at_most(usize::MAX);
     let file = read.run_bytes().await?;
@@ -65,12 +66,12 @@ pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), Reconci
     Ok((node, backup, file))
 }
 
-/// Makes and keeps a backup on a control-plane node other than `but`. If one node fails, for example because its disk
-/// is full or its etcd is unhealthy, the next one is tried.
-async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup), ReconcileError> {
+/// Makes and keeps a backup on a control-plane node. If one node fails, for example because its disk is full
+/// or its etcd is unhealthy, the next one is tried.
+async fn make(site: &Site) -> Result<(NodeName, Backup), ReconcileError> {
     let path = site.lab.paths().record();
     let record = std::fs::read(&path).map_err(|source| ReconcileError::File { path, source })?;
-    let mut backup_nodes = backup_nodes(&site.plan, but)?.into_iter();
+    let mut backup_nodes = backup_nodes(&site.plan)?.into_iter();
     let mut failed = None;
     loop {
         let node = match control_plane::member_of(site, backup_nodes.by_ref()).await {
@@ -139,7 +140,7 @@ async fn command(
         false => &["age", "etcdctl", "etcdutl"],
     };
     adopted::lend(site, node, lacking).await?;
-    let script = script_for(&site.plan.layout, &site.plan.cluster, &[], plan);
+    let script = script(&site.plan.layout, &site.plan.cluster, plan);
     let script = node_file(format!("{LENT}/backup"), 0o700, script.into());
     let session = session(site, node)?;
     session.push(&[script]).await?;
@@ -189,12 +190,9 @@ fn parse_result(output: &str, cluster: &ClusterName) -> serde_json::Result<Backu
 }
 
 /// The nodes that can make a backup, with adopted nodes last.
-fn backup_nodes<'a>(
-    plan: &'a Plan,
-    but: Option<&NodeName>,
-) -> Result<Vec<&'a NodePlan>, ReconcileError> {
-    let others = plan.control_plane().filter(|node| Some(&node.name) != but);
-    let mut backup_nodes: Vec<_> = others
+fn backup_nodes(plan: &Plan) -> Result<Vec<&NodePlan>, ReconcileError> {
+    let mut backup_nodes: Vec<_> = plan
+        .control_plane()
         .filter(|node| node.kind().has_regent_image() || node.has_member())
         .collect();
     backup_nodes.sort_by_key(|node| !node.kind().is_installed_by_regent());
@@ -203,24 +201,6 @@ fn backup_nodes<'a>(
         true => Err(ReconcileError::refused(
             "no control-plane node can make a backup",
             "add a server for a control-plane node to cluster.yaml, then run `regent up`",
-        )),
-    }
-}
-
-/// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
-pub(crate) async fn back_up_before_removal(site: &Site, node: &NodeName) {
-    // A host node's backups stay on its server.
-    let keeps_them = known(site, node).is_ok_and(|it| it.kind().is_host());
-    if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() || keeps_them {
-        return;
-    }
-    match make(site, Some(node)).await {
-        Ok((other, _)) => site.events.note(format!(
-            "{other} has made a backup, because those on {node} are deleted with the node"
-        )),
-        Err(error) => site.events.warn(format!(
-            "the backups on {node} are deleted with the node, and no other node could make one: {}",
-            chain(&error)
         )),
     }
 }

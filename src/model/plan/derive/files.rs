@@ -63,11 +63,11 @@ pub(super) fn node_files(
     {
         let [script, service, timer] = render::backup::FILES;
         let own = plan.control_plane().filter(|node| !node.adopted);
-        let own: Vec<_> = own.map(|node| node.address).collect();
-        let text = render::backup::script_for(&plan.layout, &plan.cluster, &own, backup);
+        let position = own.take_while(|other| other.name != node.name).count();
+        let text = render::backup::script(&plan.layout, &plan.cluster, backup);
         files.push(file(script, text).with_mode(0o755));
         files.push(file(service, render::backup::service()));
-        files.push(file(timer, render::backup::timer(backup)));
+        files.push(file(timer, render::backup::timer(backup, position as u64)));
     }
     files.extend(render::eviction::files(plan, node));
     if render::etcd_weight::is_needed(plan, node) {

@@ -1,7 +1,5 @@
 //! Backups: the script that makes one on a control-plane node, and the timer that runs it.
 
-use std::net::Ipv4Addr;
-
 use super::fill;
 use crate::config::layout::CERTIFICATES_DIR;
 use crate::name::ClusterName;
@@ -64,10 +62,6 @@ pub fn etcd_for(layout: &Layout) -> String {
 pub fn id_for(layout: &Layout) -> String {
     ID.replace(CERTIFICATES_DIR, layout.certificates_dir.as_str())
 }
-
-/// The etcd key with the Unix time of the last backup. Before the first backup, it holds the time at which waiting
-/// began.
-const MADE: &str = "regent/backup";
 
 /// The backup's metadata, within the archive.
 pub const ABOUT: &str = "about.json";
@@ -140,10 +134,9 @@ pub fn prune(layout: &Layout, cluster: &ClusterName, plan: &BackupPlan, name: &s
 
 /// Renders the backup script.
 ///
-/// Every control-plane node runs it from a timer, without arguments. Only the first of `nodes` whose etcd responds
-/// takes the backup, so the next node takes over if that one is lost. Another node also takes over if a key in etcd
-/// shows no backup for two periods, for example because a disk is full. With `now` the script always takes a backup,
-/// and includes the lab's record from standard input. Concurrent runs wait for each other.
+/// Every control-plane node runs it from a timer, without arguments, and keeps its own backups. Of the nodes that share
+/// a directory, only one writes to it. With `now` the script always takes a backup, and includes the lab's record from
+/// standard input. Concurrent runs wait for each other.
 ///
 /// A backup is a tar file encrypted with age. It holds metadata, the etcd snapshot, `/etc/kubernetes` and their hashes.
 /// The script verifies the snapshot (`etcdutl snapshot status`) and syncs the file before renaming it. Unencrypted
@@ -152,18 +145,7 @@ pub fn prune(layout: &Layout, cluster: &ClusterName, plan: &BackupPlan, name: &s
 /// A backup that lacks something that a restore needs fails the script and replaces no older backup. With `now check`
 /// the script prints the unencrypted archive before its last line, so that regent can run the restore's checks, and it
 /// deletes no older backup.
-pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> String {
-    script_for(&Layout::default(), cluster, nodes, plan)
-}
-
-/// Like [`script`], for a cluster with this layout.
-pub fn script_for(
-    layout: &Layout,
-    cluster: &ClusterName,
-    nodes: &[Ipv4Addr],
-    plan: &BackupPlan,
-) -> String {
-    let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+pub fn script(layout: &Layout, cluster: &ClusterName, plan: &BackupPlan) -> String {
     let keys = REQUIRED_KEYS.map(|key| format!("kubernetes/{key}"));
     let template = include_str!("backup/backup.sh");
     let (_lint_settings, template) = template.split_once("\n\n").unwrap_or_default();
@@ -174,8 +156,7 @@ pub fn script_for(
             ("recipient", &plan.recipient),
             ("to", &plan.to),
             ("keep", &plan.keep),
-            ("patience", &(2 * plan.every.duration().as_secs())),
-            ("nodes", &nodes.join(" ")),
+            ("patience", &(plan.every.duration().as_secs() * 5 / 4)),
             ("keys", &keys.join(" ")),
             ("rejected", &rejected(cluster)),
             ("data", &layout.etcd_data_dir),
@@ -186,7 +167,6 @@ pub fn script_for(
             ("inspect", &inspect_for(layout)),
             ("pack", &pack_for(layout)),
             ("prune", &PRUNE),
-            ("made", &MADE),
             ("about", &ABOUT),
             ("files_of_kubeadm", &FILES_OF_KUBEADM),
             ("record", &RECORD),
@@ -215,15 +195,17 @@ IOSchedulingClass=idle
 }
 
 /// Renders the timer. It first fires a minute after installation or boot, so that failures show early and a node that
-/// is often off still takes backups.
-pub fn timer(plan: &BackupPlan) -> String {
+/// is often off still takes backups. Each later `position` among the nodes waits longer, so that etcd's members do not
+/// all write their snapshots at once.
+pub fn timer(plan: &BackupPlan, position: u64) -> String {
     let seconds = plan.every.duration().as_secs();
+    let first = 60 + position * (seconds / 8).min(60);
     format!(
         "[Unit]
 Description=Backups of etcd and of the cluster's keys
 
 [Timer]
-OnActiveSec=60s
+OnActiveSec={first}s
 OnUnitActiveSec={seconds}s
 AccuracySec=1s
 

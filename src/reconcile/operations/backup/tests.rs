@@ -26,19 +26,17 @@ fn only_the_scripts_file_names_are_accepted() {
 #[test]
 fn adopted_node_is_the_last_choice_for_a_backup() {
     let mut plan = planned(|_| {});
-    let m1 = "m1".parse().unwrap();
-    let names = |plan: &Plan, but| -> Vec<String> {
-        let backup_nodes = backup_nodes(plan, but).unwrap().into_iter();
-        backup_nodes.map(|node| node.name.to_string()).collect()
-    };
-    assert_eq!(names(&plan, Some(&m1)), ["m2", "m3"]);
     for node in &mut plan.nodes {
-        node.adopted = node.name == m1;
+        node.adopted = node.name.as_str() == "m1";
     }
-    assert_eq!(names(&plan, None), ["m2", "m3", "m1"]);
-    plan.nodes.retain(|node| node.adopted);
-    let result = backup_nodes(&plan, Some(&m1));
-    assert_fails(result, &["no control-plane node can make a backup"]);
+    let nodes = backup_nodes(&plan).unwrap();
+    let names: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
+    assert_eq!(names, ["m2", "m3", "m1"]);
+    plan.nodes.clear();
+    assert_fails(
+        backup_nodes(&plan),
+        &["no control-plane node can make a backup"],
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 # A template: backup.rs fills in each @name@, and replaces this paragraph with `#!/bin/sh`.
 # The inserted text has numbers and lists, sets `pki` and `id`, and reads `keep`.
-# shellcheck disable=SC2034,SC2043,SC2154,SC2170
+# shellcheck disable=SC2034,SC2154,SC2170
 # Unquoted values are numbers, or names that regent chooses. `sh -c` expands its own `$1`.
 # shellcheck disable=SC2010,SC2016,SC2035,SC2046,SC2086
 
@@ -22,20 +22,19 @@ turns=20
     sleep 15
 done
 @id@
-[ "${1:-}" = now ] || for member in @nodes@; do
-    [ -z "$(ip -o address show to "$member/32")" ] || break
-    last=$(etcd get @made@ --print-value-only --command-timeout 3s 2>/dev/null) || continue
-    now=$(date +%s)
-    [ -n "$last" ] || etcd put @made@ $now >/dev/null || true
-    if [ $((now - ${last:-$now})) -lt @patience@ ]; then
-        echo "$member makes it"
-        exit 0
-    fi
-done
-unset member
 mkdir -p /run/regent
 # It may be another machine's, which is gone.
 timeout -s KILL 10 sh -c 'mkdir -p "$1" && ls "$1" >/dev/null' - "$to" || { echo "$to does not answer" >&2; exit 1; }
+# Of the nodes that share this directory, the last one to write a scheduled backup goes on, unless it is overdue.
+writer=$to/.$cluster.writer
+if [ "${1:-}" != now ] && [ -s "$writer" ] && read -r last other <"$writer" && [ "$other" != "$(hostname)" ]; then
+    case $last in 0?* | *[!0-9]*) last=0 ;; esac
+    since=$(($(date +%s) - last))
+    if [ ${since#-} -lt @patience@ ]; then
+        echo "$other makes the backups in $to"
+        exit 0
+    fi
+fi
 exec 9>/run/regent/backup.lock
 flock 9
 # What one left here that was cut off. Others may write into the same directory: other clusters, other nodes.
@@ -87,7 +86,7 @@ if [ -n "$missing" ]; then
 fi
 mv "$part" "$to/$name"
 sync "$to"
-etcd put @made@ $(date +%s) >/dev/null || true
+[ "${1:-}" = now ] || echo "$(date +%s) $(hostname)" >"$writer"
 if [ "${2:-}" = check ]; then
     cat backup.tar
 else

@@ -5,7 +5,6 @@ etcdctl() {
     case "$*" in *" snapshot save "*) echo saved >etcd.db; echo "the new key" >"$pki/../secrets.key" ;; esac
 }
 etcdutl() { echo '{"revision":7}'; }
-ip() { echo "its own"; }
 kubeadm() { echo v1.36.3; }
 kubelet() { echo Kubernetes v1.34.4; }
 hostname() { echo "${HOST:-m1}"; }

@@ -39,7 +39,11 @@ fn write_api_server(root: &Utf8Path, line: &str) {
 
 /// Makes a backup and returns its `about.json`.
 fn about(root: &Utf8Path, host: &str) -> serde_json::Value {
-    let made = shell(root, 2).env("HOST", host).output().unwrap();
+    let made = shell(root, 2)
+        .args(["-", "now"])
+        .env("HOST", host)
+        .output()
+        .unwrap();
     assert!(made.status.success(), "{made:?}");
     let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
     let mut tar = Command::new("tar");
@@ -64,12 +68,7 @@ fn shell_for(layout: &Layout, root: &Utf8Path, keep: u8) -> Command {
         keep,
         to: root.join("backups"),
     };
-    let mut text = script_for(
-        layout,
-        &"demo".parse().unwrap(),
-        &[Ipv4Addr::LOCALHOST],
-        &plan,
-    );
+    let mut text = script(layout, &"demo".parse().unwrap(), &plan);
     for directory in ["/etc/kubernetes", "/etc ", "/var/lib/", "/run/regent"] {
         text = text.replace(directory, &format!("{root}{directory}"));
     }
@@ -198,6 +197,25 @@ fn a_backup_waits_for_a_second_that_no_other_is_named_after() {
     assert_ne!(about(&root, "m1")["at"], about(&root, "m1")["at"]);
 }
 
+/// With three writers, `keep` backups would cover a third of the time.
+#[test]
+fn one_node_writes_to_a_shared_directory_until_it_is_overdue() {
+    let root = &disk();
+    let makes_one = |host: &str| {
+        let made = shell(root, 9).env("HOST", host).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        made.stdout.starts_with(b"{")
+    };
+    assert!(makes_one("m1") && !makes_one("m2") && makes_one("m1"));
+    // Two hours pass.
+    fs::write(
+        root.join("etc/kubernetes/pki/etcd/slept"),
+        "\n".repeat(7200),
+    )
+    .unwrap();
+    assert!(makes_one("m2") && !makes_one("m1"));
+}
+
 #[test]
 fn a_backup_can_be_read_and_stays() {
     let root = &disk();
@@ -210,7 +228,10 @@ fn a_backup_can_be_read_and_stays() {
     }
     let kept = || -> Vec<_> {
         let entries = root.join("backups").read_dir_utf8().unwrap();
-        entries.map(|entry| entry.unwrap().into_path()).collect()
+        let paths = entries.map(|entry| entry.unwrap().into_path());
+        paths
+            .filter(|path| path.extension() == Some("age"))
+            .collect()
     };
     let is_new = |path: &Utf8Path| !path.as_str().contains("-2100");
     // Filling the disk would stop etcd.
