@@ -9,6 +9,7 @@ use super::any_cluster::AnyCluster;
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use super::verify::DEFAULT_BUDGET;
 use crate::ops;
 
 /// Measure the API outage of any cluster while you work on it
@@ -17,13 +18,14 @@ use crate::ops;
 /// each kind's outage, and whether an acknowledged write was lost. It needs only a kubeconfig. The probes work in a
 /// namespace of their own, which is removed at the end. Ctrl-C ends the measurement early.
 ///
-/// The exit code is 1 if a write was lost, `--budget` was exceeded or the command failed, and 0 otherwise.
+/// The exit code is 1 if an outage exceeded `--budget` or did not end, a write was lost, none was acknowledged, or the
+/// command failed. Otherwise it is 0.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent probe                 probe kubectl's current cluster for one minute
   regent probe --for 10m       probe during manual maintenance
-  regent probe --during 'kubectl drain node-1 --ignore-daemonsets' --budget 2s
+  regent probe --during 'kubectl drain node-1 --ignore-daemonsets' --budget 5s
   regent exec -- regent probe  probe a lab's cluster")]
 pub struct Probe {
     #[command(flatten)]
@@ -44,8 +46,8 @@ pub struct Probe {
     )]
     timeout: Limit,
     /// Longest acceptable outage for any kind of client
-    #[arg(long, value_name = "DURATION", value_parser = spelt::<Limit>)]
-    budget: Option<Limit>,
+    #[arg(long, value_name = "DURATION", value_parser = spelt::<Limit>, default_value = DEFAULT_BUDGET)]
+    budget: Limit,
     /// Label for every object that the probes create, where an admission policy requires one; repeatable, or comma-separated
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     labels: Vec<(String, String)>,
@@ -70,7 +72,7 @@ impl Probe {
             Some(command) => Watched::Operation(Operation::prepare(command, &[], self.timeout.0)?),
             None => Watched::Time(self.time.0),
         };
-        let budget = self.budget.map(|budget| budget.0);
+        let budget = self.budget.0;
         let (access, labels) = (self.cluster.access(), self.labels.into_iter().collect());
         let probed = ops::probe::run(&context.session(), access, &watched, budget, labels)?;
         context.print(&verify::went_through(&probed), &probed)?;

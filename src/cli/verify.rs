@@ -20,6 +20,9 @@ use crate::ops::verify::matrix::{self, Source};
 use crate::ops::verify::series::{self, SeriesUpdate};
 use crate::ops::verify::{Options, Run};
 
+/// The longest outage that a command or a period of maintenance may cause.
+pub(super) const DEFAULT_BUDGET: &str = "2s";
+
 /// Inject a fault under load, measure the outage, and give a verdict
 ///
 /// By default, regent cuts the power of the etcd leader's node, and later starts the node again. With `--during`, it
@@ -80,7 +83,7 @@ pub struct Verify {
         long,
         value_name = "DURATION",
         value_parser = spelt::<Limit>,
-        default_value = "2s",
+        default_value = DEFAULT_BUDGET,
         requires = "during"
     )]
     budget: Limit,

@@ -14,7 +14,7 @@ pub(crate) fn run(
     session: &Session<'_>,
     cluster: Access<'_>,
     watched: &Watched,
-    budget: Option<Duration>,
+    budget: Duration,
     labels: BTreeMap<String, String>,
 ) -> Result<Probed, VerificationError> {
     let endpoint = session.wait("no probe had started", cluster.endpoint_for_load())??;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::api::{ANCHOR, Api, namespace};
-use super::budget::{Budget, ENDLESS};
+use super::budget::Budget;
 use super::clock::{Clock, millis};
 use super::error::VerifyError;
 use super::evidence::Phases;
@@ -24,6 +24,7 @@ use super::operation::{Operation, OperationRecord};
 use super::registers::{RegistersReport, registers};
 use super::run::AFTER_COMMAND;
 use super::sample::Probe;
+use super::summary::length;
 use super::verdict::ProbeReport;
 use super::workload_impact::{self, Watches, WorkloadImpact};
 
@@ -44,14 +45,14 @@ const MOST_WRITES: u64 = 36_000;
 
 impl Watched {
     /// Lowers the request rate for long periods, but keeps it high enough to detect an outage longer than the budget.
-    fn load(&self, budget: Option<Duration>) -> Load {
+    fn load(&self, budget: Duration) -> Load {
         let usual = Load::default();
         let seconds = match self {
             Self::Time(time) => time.as_secs(),
             Self::Operation(operation) => operation.scenario().hold.as_secs(),
         };
         let most = u32::try_from(MOST_WRITES / seconds.max(1)).unwrap_or(u32::MAX);
-        let turns = budget.map_or(1.0, |budget| 4.0 / budget.as_secs_f64().max(0.2));
+        let turns = 4.0 / budget.as_secs_f64().max(0.2);
         let least = (turns.ceil() as u32).clamp(1, usual.rate_hz);
         Load {
             rate_hz: most.clamp(least, usual.rate_hz),
@@ -93,7 +94,7 @@ pub struct Probed {
 pub async fn probe(
     endpoint: &Endpoint,
     watched: &Watched,
-    budget: Option<Duration>,
+    budget: Duration,
     events: &Events,
     interrupt: &CancellationToken,
 ) -> Result<Probed, VerifyError> {
@@ -171,7 +172,7 @@ impl Probed {
         recording: Recording,
         stored: Option<Vec<Stored>>,
         operation: Option<OperationRecord>,
-        budget: Option<Duration>,
+        budget: Duration,
     ) -> Self {
         let phases = Phases {
             fault: Some(recording.began),
@@ -193,18 +194,18 @@ impl Probed {
         if !ledger.read {
             reasons.push("the writes could not be read back, so no write is verified".to_owned());
         }
+        if ledger.acknowledged == 0 {
+            reasons.push("no write was acknowledged, so nothing was verified".to_owned());
+        }
         reasons.extend(undecided(&registers).map(|reason| reason.to_string()));
         reasons.extend(operation.as_ref().and_then(OperationRecord::failure));
         let (mut probes, mut outages_ms) = (BTreeMap::new(), BTreeMap::new());
         for (probe, (report, cost)) in went_through(&samples, &history, phases) {
-            let missed = budget.filter(|budget| cost.is_none_or(|cost| cost > *budget));
-            reasons.extend(missed.map(|budget| {
-                let cost = cost.map_or(ENDLESS.to_owned(), |cost| {
-                    format!("{:.2} s", cost.as_secs_f64())
-                });
+            if cost.is_none_or(|cost| cost > budget) {
+                let cost = length(cost.map(millis));
                 let (title, budget) = (Budget::of(probe).title(), budget.as_secs_f64());
-                format!("{title}: {cost}, the budget is {budget} s")
-            }));
+                reasons.push(format!("{title}: {cost}, the budget is {budget} s"));
+            }
             probes.insert(probe, report);
             outages_ms.insert(probe, cost.map(millis));
         }
@@ -241,7 +242,7 @@ mod tests {
             ended: evidence.run.phases.end,
             ..Recording::default()
         };
-        let budget = Some(Duration::from_millis(budget));
+        let budget = Duration::from_millis(budget);
         Probed::of(recording, stored, None, budget)
     }
 
@@ -272,6 +273,23 @@ mod tests {
         let unread = unread.reasons;
         assert_eq!(unread.len(), 1, "{unread:?}");
         assert!(unread[0].contains("no write is verified"), "{unread:?}");
+    }
+
+    #[test]
+    fn a_measurement_without_a_request_does_not_pass() {
+        let at_once = |evidence: &mut Evidence| {
+            evidence.samples.clear();
+            evidence.history = History {
+                stored: Some(Vec::new()),
+                ..History::default()
+            };
+            evidence.run.phases.end = evidence.run.phases.load;
+        };
+        let reasons = probed(at_once, 2000).reasons;
+        assert_eq!(
+            reasons,
+            ["no write was acknowledged, so nothing was verified"]
+        );
     }
 
     /// Every other read fails for ten seconds, so no gap between good reads is long.

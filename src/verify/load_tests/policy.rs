@@ -22,7 +22,7 @@ async fn with_policy() -> (Fake, Endpoint) {
 async fn probed(endpoint: &Endpoint) -> Result<Probed, VerifyError> {
     let watched = Watched::Time(Duration::from_secs(2));
     let (events, never) = (Events::none(), CancellationToken::new());
-    probe(endpoint, &watched, None, &events, &never).await
+    probe(endpoint, &watched, Duration::from_secs(2), &events, &never).await
 }
 
 /// POLICY-DENIES-VERIFY
