@@ -2,6 +2,7 @@
 
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::{Args, Subcommand};
+use regent_infra::host::output;
 use regent_verify::{self as verify, Matrix};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -83,7 +84,7 @@ fn compare(
     };
     if let Some(path) = page {
         let html = compared.page().map_err(Failure::operation)?;
-        let written = std::fs::write(path, html);
+        let written = output::write(path, html);
         written.map_err(|error| Failure::operation(format!("cannot write {path}: {error}")))?;
     }
     context.done(&compared.text(), &compared)

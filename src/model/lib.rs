@@ -13,6 +13,7 @@ pub mod fixture;
 pub mod name;
 pub mod node_time;
 pub mod program;
+pub mod redact;
 pub mod sha256;
 #[cfg(test)]
 mod testing;

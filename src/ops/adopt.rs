@@ -9,6 +9,7 @@ use camino::{Utf8DirEntry, Utf8Path, Utf8PathBuf};
 use regent_adopt::limits::Limit;
 use regent_adopt::{self as adopt, Cluster, Description, Inventory};
 use regent_clients::kubernetes::Access;
+use regent_infra::host::output;
 use regent_infra::lab::{Lab, Record};
 use regent_infra::site::Site;
 use regent_model::config::{Destination, Machine, SshSpec};
@@ -175,13 +176,13 @@ fn write_files(
     }
     for (path, text) in &files {
         let parent = match path.starts_with(directory) {
-            true => std::fs::create_dir_all(directory),
+            true => output::create_directory(directory),
             false => Ok(()),
         };
         // The write is atomic: a partial file left by a kill would block the next attempt.
         parent
             .and_then(|()| file::writable(path))
-            .and_then(|path| file::write_whole(&path, text.as_bytes(), 0o644))
+            .and_then(|path| output::write_atomically(&path, text))
             .map_err(CommandError::cannot_write(path))?;
     }
     Ok(files.into_iter().map(|(path, _)| path).collect())

@@ -3,13 +3,13 @@
 mod disk;
 mod from;
 
-use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
 use regent_adopt::import::Omission;
+use regent_infra::host::output;
 use regent_infra::server_checks;
 use regent_model::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
 use regent_model::plan::ElectionTimeout;
@@ -61,11 +61,10 @@ pub(crate) fn run(
             (template(newest_patch::for_init(), fsync), Vec::new())
         }
     };
-    let file = match force {
-        true => File::create(path),
-        false => File::create_new(path),
+    let written = match force {
+        true => output::write(path, text),
+        false => output::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())),
     };
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => exists(),
         _ => CommandError::cannot_write(path)(error),

@@ -1,6 +1,7 @@
 //! `regent plan`: the steps and generated files of a new cluster.
 
 use camino::Utf8Path;
+use regent_infra::host::output;
 use regent_model::file::remove_directory;
 use regent_model::name::NodeName;
 use regent_model::plan::{Plan, render};
@@ -23,8 +24,8 @@ pub(crate) fn write_files(plan: &Plan, out: &Utf8Path) -> Result<usize, CommandE
     for (path, text) in &files {
         let path = out.join(path);
         path.parent()
-            .map_or(Ok(()), std::fs::create_dir_all)
-            .and_then(|()| std::fs::write(&path, text))
+            .map_or(Ok(()), output::create_directory)
+            .and_then(|()| output::write(&path, text))
             .map_err(CommandError::cannot_write(&path))?;
     }
     Ok(files.len())

@@ -13,7 +13,8 @@ use flate2::write::GzEncoder;
 use regent_infra::host::user::User;
 use regent_infra::lab::LabPaths;
 use regent_model::file::write_whole;
-use regent_verify::{node_diagnostics, redact};
+use regent_model::redact::{redact, redact_tail};
+use regent_verify::node_diagnostics;
 use serde_json::json;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, doctor};
@@ -46,9 +47,12 @@ type Entry = (String, String);
 
 /// Writes the archive, for the user who has called `sudo`. A lab that cannot be opened is only a warning.
 pub(crate) fn write_archive(session: &Session, out: &Utf8Path) -> Result<(), CommandError> {
+    // Reading the checks makes their secrets known. An invalid file must not prevent the archive.
+    let _ = session.checks();
     let findings = doctor::host(session)?.findings;
     let summary = json!({"regent": env!("CARGO_PKG_VERSION"), "findings": findings});
-    let mut entries = vec![("host/doctor.json".to_owned(), format!("{summary:#}\n"))];
+    let summary = redact(&format!("{summary:#}\n"));
+    let mut entries = vec![("host/doctor.json".to_owned(), summary)];
     entries.extend(HOST_FILES.map(|path| entry(format!("host{path}"), path.into())));
     if let Ok(paths) = session.own_paths(LockMode::Look) {
         entries.extend(logs(&paths));
@@ -101,7 +105,7 @@ fn entry(name: String, path: &Utf8Path) -> Entry {
             file.metadata()?.len().saturating_sub(LONGEST_LOG),
         ))?;
         file.take(LONGEST_LOG).read_to_end(&mut end)?;
-        Ok(redact(&String::from_utf8_lossy(&end)))
+        Ok(redact_tail(&end, LONGEST_LOG as usize))
     };
     (name, read().unwrap_or_else(|error| format!("{error}\n")))
 }

@@ -9,8 +9,8 @@ use std::io;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::host::output;
 use regent_model::file::format::{Format, VersionField};
-use regent_store::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
@@ -181,7 +181,7 @@ impl Baseline {
             source,
         };
         let text = serde_json::to_string_pretty(self).map_err(|error| file(error.into()))?;
-        write_atomically(path, text.as_bytes()).map_err(|error| file(io::Error::other(error)))
+        output::write_atomically(path, text).map_err(file)
     }
 
     /// Reads a baseline, and checks that `runs` runs of `scenario` can be compared with it.

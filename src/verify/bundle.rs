@@ -11,6 +11,7 @@ use regent_model::fan_out::on_nodes;
 use regent_model::file::directory;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, NodeRole};
+use regent_model::redact::{redact, redact_tail};
 
 use super::etcd::Etcd;
 use super::evidence::{EvidenceError, make_directory, pretty, write_file};
@@ -20,8 +21,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The size limit of each file. A run's journal has a few hundred kilobytes.
 const LARGEST: usize = 4 << 20;
-
-const JOURNAL: &str = "journalctl --no-pager --output=short-precise --lines=5000";
 
 /// Returns each node's logs and state, as the text of files named `NODE/FILE`. An unreachable node gets `silent.txt`.
 pub async fn node_diagnostics(site: &Site) -> Vec<(String, String)> {
@@ -68,7 +67,8 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
 }
 
 fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
-    let mut commands = vec![("journal.txt", JOURNAL.to_owned())];
+    let journal = script_file!("scripts/print-journal.sh").plain();
+    let mut commands = vec![("journal.txt", journal)];
     if node.balances() {
         commands.push((
             "haproxy.txt",
@@ -105,94 +105,5 @@ async fn fetch(node: &Node, script: &str) -> Option<String> {
         .run()
         .await
         .ok()?;
-    Some(redact(&text))
-}
-
-/// Redacts likely secrets: bootstrap tokens (`abcdef.0123456789abcdef`), certificate keys (64 hexadecimal digits
-/// without a digest prefix), service account tokens, private keys and the logins in URLs.
-pub fn redact(text: &str) -> String {
-    let mut clean = String::with_capacity(text.len());
-    let mut key = false;
-    for line in text.split_inclusive('\n') {
-        key |= line.contains("-----BEGIN") && line.contains("PRIVATE KEY");
-        if key {
-            key = !line.contains("-----END");
-            clean.push_str(if key { "" } else { "[private key]\n" });
-            continue;
-        }
-        redact_line(&without_logins(line), &mut clean);
-    }
-    clean
-}
-
-fn without_logins(line: &str) -> String {
-    let parts = line.split("://").enumerate().map(|(index, part)| {
-        let authority = part.split(['/', ' ', '"']).next().unwrap_or_default();
-        let login = authority.rfind('@').filter(|_| index > 0);
-        &part[login.map_or(0, |at| at + 1)..]
-    });
-    Vec::from_iter(parts).join("://")
-}
-
-fn redact_line(line: &str, clean: &mut String) {
-    let part_of_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    let mut rest = line;
-    while let Some(start) = rest.find(part_of_word) {
-        let (before, from) = rest.split_at(start);
-        let end = from.find(|c| !part_of_word(c)).unwrap_or(from.len());
-        let (word, after) = from.split_at(end);
-        clean.push_str(before);
-        clean.push_str(if secret(word, before) {
-            "[secret]"
-        } else {
-            word
-        });
-        rest = after;
-    }
-    clean.push_str(rest);
-}
-
-fn secret(word: &str, before: &str) -> bool {
-    let lower = |text: &str| {
-        text.bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
-    };
-    let token = |(id, secret): (&str, &str)| {
-        id.len() == 6 && secret.len() == 16 && lower(id) && lower(secret)
-    };
-    let hexadecimal = word.len() == 64 && word.bytes().all(|b| b.is_ascii_hexdigit());
-    word.split_once('.').is_some_and(token)
-        || (hexadecimal && !before.ends_with(':'))
-        || (word.starts_with("eyJ") && word.len() > 40)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn secrets_are_redacted_and_the_rest_stays() {
-        let key = "0123456789abcdef".repeat(4);
-        let text = format!(
-            "kubeadm join --token abcdef.0123456789abcdef --certificate-key {key}\n\
-             image registry.k8s.io/pause@sha256:{key} at m1.kube-system, 3.10.1\n\
-             Bearer eyJhbGciOiJSUzI1NiIsImtpZCI6IjEyMyJ9.eyJzdWIiOiJhIn0.c2ln\n\
-             -----BEGIN RSA PRIVATE KEY-----\nMIIE\n-----END RSA PRIVATE KEY-----\nafter\n"
-        );
-        let clean = redact(&text);
-        assert_eq!(
-            clean,
-            format!(
-                "kubeadm join --token [secret] --certificate-key [secret]\n\
-                 image registry.k8s.io/pause@sha256:{key} at m1.kube-system, 3.10.1\n\
-                 Bearer [secret]\n[private key]\nafter\n"
-            )
-        );
-    }
-
-    #[test]
-    fn a_url_loses_its_login() {
-        let line = "a@b: proxy=http://ada:p@ss@proxy:3128 oci://r/i@sha256 https://c d@e";
-        assert_eq!(redact(line), line.replace("ada:p@ss@", ""));
-    }
+    Some(redact_tail(text.as_bytes(), LARGEST))
 }

@@ -29,6 +29,7 @@ use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::derive::twin_name;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::redact::remember;
 use rustls::ClientConfig;
 
 use super::scenario::{Scenario, Target};
@@ -72,6 +73,7 @@ impl Checks {
     pub fn new(specs: Vec<CheckSpec>, directory: &Utf8Path) -> Result<Self, UnusableFile> {
         let mut items = Vec::new();
         for (index, spec) in specs.into_iter().enumerate() {
+            remember_secrets(&spec);
             let unusable = |key: &str, message: String| UnusableFile {
                 key: format!("checks[{index}].{key}"),
                 message: without_credentials(&message),
@@ -178,6 +180,21 @@ impl Checks {
             "the fault hits every node that could run the check `{}`",
             spec.name
         ))
+    }
+}
+
+/// Keeps a check's credentials out of the evidence, also if an application or a node's log repeats them.
+fn remember_secrets(spec: &CheckSpec) {
+    for command in [&spec.exec, &spec.ledger.write, &spec.ledger.list] {
+        remember(&command.join(" "));
+    }
+    for (name, value) in &spec.headers {
+        if !name.eq_ignore_ascii_case("host") {
+            remember(&format!("Authorization: {value}"));
+        }
+    }
+    if let Some(url) = &spec.http {
+        remember(url.with_credentials());
     }
 }
 

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_infra::host::output;
 use regent_model::file;
 use regent_model::file::format::{Format, FormatError, VersionField};
 use serde::de::DeserializeOwned;
@@ -194,7 +195,7 @@ impl Evidence {
 
 pub(super) fn make_directory(path: &Utf8Path) -> Result<(), EvidenceError> {
     let path = path.to_owned();
-    std::fs::create_dir_all(&path).map_err(|source| EvidenceError::Write { path, source })
+    output::create_directory(&path).map_err(|source| EvidenceError::Write { path, source })
 }
 
 /// Writes an evidence file atomically.
@@ -204,8 +205,7 @@ pub(super) fn write_file(
     text: &str,
 ) -> Result<(), EvidenceError> {
     let path = directory.join(name);
-    file::write_whole(&path, text.as_bytes(), 0o644)
-        .map_err(|source| EvidenceError::Write { path, source })
+    output::write_atomically(&path, text).map_err(|source| EvidenceError::Write { path, source })
 }
 
 /// Removes a file that an earlier run may have left in the directory.

@@ -59,7 +59,7 @@ pub use balancing::Balancing;
 pub use baseline::{Baseline, BaselineError, Regression, SETTLING, calibration_ms, compared};
 pub use baseline::{CheckRegression, compared_with_checks};
 pub use budget::{Budget, BudgetCheck};
-pub use bundle::{node_diagnostics, redact};
+pub use bundle::node_diagnostics;
 pub use checks::Checks;
 pub use checks::{CheckLedger, CheckReport};
 pub use client_go::{ClientGoFigure, ClientGoReport};

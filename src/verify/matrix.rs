@@ -5,6 +5,7 @@ mod checks;
 mod figures;
 mod grade;
 mod page;
+mod secrets;
 mod shard;
 mod table;
 
@@ -20,11 +21,13 @@ pub use self::checks::CheckFigures;
 pub use self::figures::Figures;
 pub use self::grade::Grade;
 pub use self::shard::Shard;
+use regent_infra::host::output;
 use regent_model::config::yaml;
 use regent_model::config::{Limit, Overrides};
 use regent_model::file::format::{Format, VersionField};
 use regent_model::file::{self, ReadError};
 use regent_model::name::ClusterName;
+use regent_model::redact::redact;
 
 use super::report;
 use super::scenario::{RESTART, RESTART_STORED, Target};
@@ -161,6 +164,7 @@ impl Matrix {
                 during: row.during.clone(),
                 after: row.after.clone(),
                 twin: row.twin.clone(),
+                original: None,
                 short: row.short,
                 seen: None,
                 repeated: Vec::new(),
@@ -183,14 +187,15 @@ impl Matrix {
         }
         for (index, cell) in cells.iter().enumerate() {
             cell.scenario().map_err(unknown)?;
-            let words = cell.label();
+            let label = cell.label();
+            let words = redact(&label);
             if cell.after.is_some() && cell.during.is_none() {
                 let why =
                     "`after` waits for output of the `during` command, but the row has no command";
                 return Err(unknown(format!("{words}: {why}")));
             }
             let mut before = cells[..index].iter();
-            if before.any(|cell| cell.label() == words) {
+            if before.any(|cell| cell.label() == label) {
                 return Err(unknown(format!("{words} is listed twice")));
             }
         }
@@ -224,14 +229,13 @@ impl Matrix {
     /// # Errors
     /// If a file cannot be written.
     pub fn write(&self, directory: &Utf8Path) -> std::io::Result<()> {
-        // The same permissions as the runs' evidence.
-        let json = serde_json::to_vec_pretty(self)?;
-        file::write_whole(&Self::path(directory), &json, 0o644)?;
+        output::create_directory(directory)?;
+        output::write_atomically(&Self::path(directory), serde_json::to_vec_pretty(self)?)?;
         let page = page::page(self).map_err(std::io::Error::other)?;
         let junit = report::of_matrix(self).map_err(std::io::Error::other)?;
-        std::fs::write(directory.join("matrix.html"), page)?;
-        std::fs::write(directory.join("junit.xml"), junit)?;
-        std::fs::write(directory.join("matrix.md"), self.markdown())
+        output::write(&directory.join("matrix.html"), page)?;
+        output::write(&directory.join("junit.xml"), junit)?;
+        output::write(&directory.join("matrix.md"), self.markdown())
     }
 
     fn path(directory: &Utf8Path) -> Utf8PathBuf {
@@ -262,7 +266,9 @@ impl Matrix {
         let mut twins: Vec<(Overrides, Vec<usize>)> = Vec::new();
         let mut is_untouched = false;
         for (index, cell) in self.open() {
-            let Some(twin) = &cell.twin else { continue };
+            let Some(twin) = &cell.as_written().twin else {
+                continue;
+            };
             match twins.last_mut() {
                 Some((last, indices)) if is_untouched && last == twin => indices.push(index),
                 _ => twins.push((twin.clone(), vec![index])),

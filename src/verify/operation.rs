@@ -9,7 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use regent_infra::host_checks;
-use regent_model::event::Events;
+use regent_model::event::{Events, plain};
+use regent_model::redact::{Redactor, redact, remember};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -25,21 +26,35 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A shell command that can be run repeatedly. It gets the directory, environment and network namespace of the process
 /// that prepared it, even after that process has entered a lab's network, unless it is [confined](Self::confined).
-#[derive(Debug, Clone)]
+///
+/// Its text and its output are redacted before anything else sees them.
+#[derive(derive_more::Debug, Clone)]
 pub struct Operation {
+    #[debug(skip)]
     command: String,
+    /// The command without its secrets.
+    shown: String,
     environment: Vec<(String, String)>,
     limit: Duration,
     /// The text that the command must print before a fault is injected.
-    pub(super) cue: Option<String>,
+    pub(super) cue: Option<Cue>,
     /// A thread that has stayed in this machine's network namespace.
     host_thread: Option<mpsc::Sender<Request>>,
+}
+
+/// A text that a command is expected to print.
+#[derive(Debug, Clone)]
+pub(super) struct Cue {
+    pub(super) text: String,
+    /// Cancelled once a line has contained the text.
+    heard: CancellationToken,
 }
 
 /// A request to the thread that starts commands.
 struct Request {
     shell: Command,
     events: Events,
+    cue: Option<Cue>,
     begun: oneshot::Sender<io::Result<u32>>,
     ended: oneshot::Sender<io::Result<(ExitStatus, String)>>,
 }
@@ -48,11 +63,11 @@ struct Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct OperationRecord {
-    /// The command.
+    /// The command, without its secrets.
     pub command: String,
     /// Its exit status, or 128 plus the signal that killed it. `None` if regent stopped it.
     pub status: Option<i32>,
-    /// The last line that it wrote.
+    /// The last line that it wrote, also without secrets.
     pub last_line: String,
 }
 
@@ -76,9 +91,11 @@ impl Operation {
         environment: &[(&str, String)],
         limit: Duration,
     ) -> io::Result<Self> {
+        remember(command);
         let environment = environment.iter().cloned();
         Ok(Self {
             command: command.to_owned(),
+            shown: redact(command),
             environment: environment
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
@@ -100,14 +117,26 @@ impl Operation {
     /// Delays a fault until a line of the command's output contains `cue`.
     #[must_use]
     pub fn with_cue(self, cue: Option<String>) -> Self {
+        let heard = CancellationToken::new();
+        let cue = cue.map(|text| Cue { text, heard });
         Self { cue, ..self }
+    }
+
+    /// Returns a token that is cancelled when this command prints its cue, or at once if it has none.
+    pub(super) fn listen(&mut self) -> CancellationToken {
+        let heard = CancellationToken::new();
+        match &mut self.cue {
+            Some(cue) => cue.heard = heard.clone(),
+            None => heard.cancel(),
+        }
+        heard
     }
 
     /// The scenario of this command. Its hold is the command's time limit.
     pub fn scenario(&self) -> Scenario {
         Scenario {
             hold: self.limit,
-            ..Scenario::new(Fault::Command(self.command.clone()))
+            ..Scenario::new(Fault::Command(self.shown.clone()))
         }
     }
 
@@ -125,6 +154,7 @@ impl Operation {
         let request = Request {
             shell,
             events,
+            cue: self.cue.clone(),
             begun,
             ended,
         };
@@ -163,7 +193,7 @@ impl Operation {
     ) -> Ended {
         let code = status.code().or_else(|| Some(128 + status.signal()?));
         let record = OperationRecord {
-            command: self.command.clone(),
+            command: self.shown.clone(),
             status: code.filter(|_| trouble.is_none()),
             last_line,
         };
@@ -225,6 +255,7 @@ fn run_request(request: Request) {
     let Request {
         shell,
         events,
+        cue,
         begun,
         ended,
     } = request;
@@ -242,12 +273,16 @@ fn run_request(request: Request) {
         .name("operation output".into())
         .spawn(move || {
             let _open = open;
+            let mut redactor = Redactor::default();
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                let line = String::from_utf8_lossy(&line);
-                let line = line.trim_end();
-                if !line.is_empty() {
-                    events.note(line);
-                    line.clone_into(&mut last.lock().unwrap_or_else(PoisonError::into_inner));
+                // A colour could separate a secret from the word before it.
+                let line = plain(&String::from_utf8_lossy(&line));
+                if let Some(cue) = cue.as_ref().filter(|cue| line.contains(&cue.text)) {
+                    cue.heard.cancel();
+                }
+                if let Some(line) = redactor.line(line.trim_end()).filter(|it| !it.is_empty()) {
+                    events.note(&line);
+                    *last.lock().unwrap_or_else(PoisonError::into_inner) = line;
                 }
             }
         });
@@ -323,6 +358,26 @@ mod tests {
         interrupt.cancel();
         let ended = ended("sleep 60", long, &interrupt).await;
         assert_eq!(ended.trouble.as_deref(), Some("it was interrupted"));
+    }
+
+    #[tokio::test]
+    async fn a_command_s_secrets_are_in_neither_its_record_nor_its_name_nor_its_output() {
+        let command =
+            "true https://ada:hunter2@h; echo hunter2 \"$PLANTED\" $(printenv UNNAMED); false";
+        let operation = Operation::prepare(command, &[], Duration::from_secs(60)).unwrap();
+        let (sender, notes) = mpsc::channel();
+        let events = Events::new(move |event| drop(sender.send(format!("{event:?}"))));
+        let ended = operation.run(events, &CancellationToken::new()).await;
+        let (record, scenario) = (ended.unwrap().record, operation.scenario());
+        let notes = Vec::from_iter(notes.try_iter());
+        let kept = format!("{record:?} {scenario:?} {} {notes:?}", scenario.slug());
+        assert!(notes.len() == 1 && !kept.contains("hunter"), "{kept}");
+    }
+
+    #[test]
+    fn the_environment_s_secrets_are_not_either() {
+        let test = "operation::tests::a_command_s_secrets_are_in_neither_its_record_nor_its_name_nor_its_output";
+        crate::fixture::passes_in_shell("export PLANTED=hunterB UNNAMED=hunter345", test);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use regent_infra::fault;
 use regent_infra::provider;
 use regent_model::config::Limit;
 use regent_model::name::{NameError, NodeName};
+use regent_model::redact::MASK;
 use serde::{Deserialize, Serialize};
 
 use super::object_target::ObjectTarget;
@@ -178,7 +179,7 @@ impl Scenario {
         if let Some(object) = self.object() {
             return format!("{}-{}", self.kind(), object.slug());
         }
-        let target = self.target();
+        let target = self.target().replace(MASK, "");
         // Keep a command's first words, a path's last part, and only characters that are safe in a file name.
         let word = |word: &str| -> String {
             let last = word.rsplit('/').next().unwrap_or_default();
@@ -215,7 +216,7 @@ pub enum Fault {
     },
     /// haproxy restarts, which closes every connection and briefly refuses new ones.
     RestartLoadBalancer,
-    /// A shell command runs.
+    /// A shell command runs. This is its text without secrets.
     Command(String),
 }
 

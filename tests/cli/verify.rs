@@ -114,3 +114,26 @@ fn during_conflicts_with_fault_options() {
         );
     }
 }
+
+#[test]
+fn what_regent_writes_for_the_user_has_the_user_s_umask() {
+    let scratch = scratch();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/released/evidence.tar.gz"
+    );
+    let script = format!(
+        "umask 077; mkdir run; tar -xf '{archive}' -C run; chmod -R go= run
+        $0 init; $0 plan --out a/b; $0 report compare run run --page page.html
+        ! find . -perm /077 ! -path './state*' ! -path './store*' ! -name . | grep ."
+    );
+    let mut shell = assert_cmd::Command::new("sh");
+    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_regent")]);
+    shell.env_clear().env("PATH", "/usr/bin:/bin");
+    shell.envs([
+        ("REGENT_SOURCE", "build"),
+        ("REGENT_STATE", "state"),
+        ("REGENT_STORE", "store"),
+    ]);
+    shell.current_dir(&scratch).assert().success();
+}

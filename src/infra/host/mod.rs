@@ -8,6 +8,7 @@ pub mod directories;
 pub(crate) mod links;
 pub(crate) mod mounts;
 pub mod network;
+pub mod output;
 pub mod priority;
 pub(crate) mod process;
 pub mod user;

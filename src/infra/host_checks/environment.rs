@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// The umask for regent's files. Secrets are created with their own, stricter mode.
+/// The umask for the files of labs and the store. Secrets are created with their own, stricter mode.
 const UMASK: Mode = Mode::from_raw_mode(0o022);
 
 /// The caller's umask.
@@ -40,4 +40,9 @@ pub fn restore_umask() {
 pub fn callers_umask() -> String {
     let line = |callers: &Mode| format!("umask {:03o}\n", callers.as_raw_mode());
     CALLER.get().map_or_else(String::new, line)
+}
+
+/// Returns `mode` without the permissions that the caller's umask withholds.
+pub(crate) fn within_callers_umask(mode: u32) -> u32 {
+    mode & !CALLER.get().unwrap_or(&UMASK).as_raw_mode()
 }

@@ -10,6 +10,7 @@ mod machines;
 mod programs;
 mod resources;
 
+pub(crate) use environment::within_callers_umask;
 pub use environment::{PROXIES, callers_umask, restore_umask, set_umask};
 pub use examine::{examine, examine_for_servers, examine_prebuilt, for_labs, for_machines};
 pub use findings::{Finding, State, doubtful, finding, fine, missing};

@@ -103,7 +103,7 @@ impl Request {
     fn read(&self) -> Result<Matrix> {
         let built_in = |text| Matrix::wanted(text, Utf8Path::new("the built-in matrix"));
         let mut matrix = match &self.source {
-            Source::Resume(directory) => return Ok(Matrix::begun(directory)?),
+            Source::Resume(directory) => return Ok(Matrix::to_resume(directory)?),
             Source::Short | Source::All => built_in(DEFAULT_MATRIX)?,
             Source::Twins => built_in(TWINS_MATRIX)?,
             Source::File(path) => {
@@ -113,7 +113,7 @@ impl Request {
                         source,
                     }
                 })?;
-                Matrix::wanted(&text, path)?
+                Matrix::of_user(&text, path)?
             }
         };
         if matches!(self.source, Source::Short) {
@@ -145,6 +145,7 @@ impl Request {
 
 /// Prepares a cell's `during` command, if it has one.
 fn command(session: &Session<'_>, options: &Options, cell: &Cell) -> Result<Option<Operation>> {
+    let cell = cell.as_written();
     let Some(command) = &cell.during else {
         return Ok(None);
     };

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::host_checks;
-use regent_model::config::{Limit, without_credentials};
+use regent_model::config::Limit;
 use regent_model::event::plain;
 use regent_model::node_time;
 use regent_model::program;
+use regent_model::redact::redact_tail;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -254,10 +255,9 @@ async fn read<R: AsyncRead + Unpin>(
     Ok(())
 }
 
-/// The end of a command's output, for a message. Credentials are removed before the text is cut.
+/// The end of a command's output, for a message. Secrets are removed before the text is cut.
 fn tail(output: &[u8]) -> String {
-    let recent = &output[output.len().saturating_sub(16 << 10)..];
-    let text = without_credentials(&plain(&String::from_utf8_lossy(recent)));
+    let text = redact_tail(plain(&String::from_utf8_lossy(output)).as_bytes(), 16 << 10);
     let text = text.trim();
     match text.char_indices().rev().nth(TAIL) {
         _ if text.is_empty() => String::new(),

@@ -1,6 +1,7 @@
 //! The lines of `checks.jsonl`.
 
-use regent_model::config::{FailureShare, without_credentials};
+use regent_model::config::FailureShare;
+use regent_model::redact::redact;
 use regent_model::text::printable;
 use serde::{Deserialize, Serialize};
 
@@ -128,7 +129,7 @@ impl Failure {
     pub(super) fn new(outcome: impl Into<String>, detail: impl AsRef<str>) -> Self {
         Self {
             outcome: outcome.into(),
-            detail: printable(&without_credentials(detail.as_ref()), MAX_DETAIL),
+            detail: printable(&redact(detail.as_ref()), MAX_DETAIL),
         }
     }
 

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use regent_load::Load;
 use regent_model::config::FailureShare;
 use regent_model::name::{ClusterName, NodeName};
+use regent_model::redact::redact;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::Budget;
@@ -91,6 +92,14 @@ impl RunRecord {
             None => &mut self.trouble,
         };
         reasons.push(why.into());
+    }
+
+    /// Removes secrets from the messages, which may quote the API, a webhook or a node.
+    pub(crate) fn redact(&mut self) {
+        let lists = [&mut self.sick, &mut self.violations, &mut self.trouble];
+        for message in lists.into_iter().chain(&mut self.after).flatten() {
+            *message = redact(message);
+        }
     }
 
     /// Whether a signal ended the run early.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use regent_model::config::{Limit, Overrides};
 use serde::{Deserialize, Serialize};
 
+use super::secrets::Original;
 use super::{CheckFigures, Figures, Grade};
 use crate::budget::Budget;
 use crate::clock::millis;
@@ -35,6 +36,9 @@ pub struct Cell {
     /// The keys of `cluster.yaml` to override, if the cell runs on a twin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin: Option<Overrides>,
+    /// Where the cell's secrets are, if `during`, `after` or `twin` is redacted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) original: Option<Original>,
     /// Whether it belongs to the short part of the matrix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub short: bool,

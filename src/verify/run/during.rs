@@ -4,8 +4,9 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use regent_infra::lab::Lent;
-use regent_model::event::{Event, Events, chain};
+use regent_model::event::{Events, chain};
 use regent_model::node_time;
+use regent_model::redact::redact;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -52,10 +53,11 @@ impl Run<'_> {
         self.phase(Phase::Command);
         self.record.phases.command = Some(self.recorder.clock.now());
         let struck = CancellationToken::new();
-        let (events, cued) = listening(operation.cue.clone(), self.site.events.clone());
+        let mut listening = operation.clone();
+        let cued = listening.listen();
         let ended = repeat_until_fault(
-            operation.clone(),
-            events,
+            listening,
+            self.site.events.clone(),
             self.site.interrupt.clone(),
             struck.clone(),
         );
@@ -125,25 +127,8 @@ pub(super) fn not_run(error: &io::Error) -> String {
 }
 
 fn too_early(operation: &Operation) -> String {
-    let cue = operation.cue.as_deref().unwrap_or_default();
+    let cue = redact(operation.cue.as_ref().map_or("", |cue| &cue.text));
     format!("the command exited too early: it must keep running for 1 s after it prints `{cue}`")
-}
-
-/// Forwards a command's output. The token is cancelled when the output contains the cue, or at once if there is no cue.
-fn listening(cue: Option<String>, events: Events) -> (Events, CancellationToken) {
-    let cued = CancellationToken::new();
-    let Some(cue) = cue else {
-        cued.cancel();
-        return (events, cued);
-    };
-    let heard = cued.clone();
-    let listening = Events::new(move |event| {
-        if matches!(&event, Event::Note { text } if text.contains(&cue)) {
-            heard.cancel();
-        }
-        events.emit(event);
-    });
-    (listening, cued)
 }
 
 /// Repeats a command until the fault is in effect, because a short one would finish too early. A failure ends the loop.
@@ -194,17 +179,21 @@ mod tests {
     /// A command with a cue runs once, whether or not it prints the cue.
     #[tokio::test]
     async fn a_cue_is_heard_in_what_the_command_says() {
-        for (command, is_heard) in [("echo 'm2: join …' >&2", true), ("echo unchanged", false)] {
+        for (command, is_heard) in [
+            ("echo 'm2: join …' >&2", true),
+            ("echo token: join", true),
+            ("echo unchanged", false),
+        ] {
             let operation = Operation::prepare(command, &[], Duration::from_secs(60)).unwrap();
-            let operation = operation.with_cue(Some("join".to_owned()));
-            let (events, cued) = listening(operation.cue.clone(), Events::none());
+            assert!(operation.clone().listen().is_cancelled());
+            let mut operation = operation.with_cue(Some("join".to_owned()));
+            let cued = operation.listen();
             assert!(!cued.is_cancelled());
             let never = CancellationToken::new;
-            let ended = repeat_until_fault(operation, events, never(), never()).await;
+            let ended = repeat_until_fault(operation, Events::none(), never(), never()).await;
             assert_eq!(ended.unwrap().0.record.status, Some(0));
             assert_eq!(cued.is_cancelled(), is_heard, "{command}");
         }
-        assert!(listening(None, Events::none()).1.is_cancelled());
     }
 
     #[tokio::test]

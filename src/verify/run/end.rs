@@ -57,10 +57,11 @@ impl Run<'_> {
 
     /// Judges the run and writes its files. If it did not pass, also collects the nodes' logs.
     async fn finish(
-        self,
+        mut self,
         (recording, held): (Recording, FinalData),
         out: &Utf8Path,
     ) -> Result<Verdict, VerifyError> {
+        self.record.redact();
         let mut evidence = Evidence {
             run: self.record.clone(),
             samples: recording.samples,

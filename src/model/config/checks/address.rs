@@ -104,12 +104,19 @@ pub struct HttpUrl {
     pub authorization: Option<String>,
     /// The URL without its credentials.
     shown: String,
+    /// The URL as it was written.
+    written: String,
 }
 
 impl HttpUrl {
     #[doc(hidden)]
     pub fn is_https(&self) -> bool {
         self.is_https
+    }
+
+    /// The URL with its login and query, which must not be shown.
+    pub fn with_credentials(&self) -> &str {
+        &self.written
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
@@ -147,6 +154,7 @@ impl HttpUrl {
             path,
             authorization,
             shown: without_credentials(text),
+            written: text.to_owned(),
         })
     }
 }

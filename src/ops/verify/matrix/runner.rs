@@ -182,8 +182,7 @@ impl Runner<'_> {
 
     /// Writes the results so far.
     pub(super) fn save(&self) -> Result<()> {
-        let created = std::fs::create_dir_all(self.directory);
-        let written = created.and_then(|()| self.matrix.write(self.directory));
+        let written = self.matrix.write(self.directory);
         written.map_err(|source| VerificationError::WriteMatrix {
             path: self.directory.to_owned(),
             source,

@@ -39,7 +39,13 @@ async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
             r"printf 'no\033[2J db://ann:hunter2@db\377\n' >&2; exit 3",
             20,
             "exit3",
-            "`sh` exited with status 3: no db://***@db\u{fffd}",
+            "`sh` exited with status 3: no db://[secret]@db\u{fffd}",
+        ),
+        (
+            "echo token=hunter2; exit 4",
+            20,
+            "exit4",
+            ": token=[secret]",
         ),
         ("exit 0", 20, "good", ""),
     ] {
