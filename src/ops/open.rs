@@ -129,7 +129,7 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use regent_infra::lab::fixture::recorded;
-    use regent_model::config::{BalancerNodes, Budgets, Tuning};
+    use regent_model::config::BalancerNodes;
     use regent_model::fixture::planned as plan;
 
     use super::*;
@@ -155,15 +155,10 @@ mod tests {
     fn an_impossible_change_is_named_as_such() {
         let running = plan(|_| {});
         let record = recorded(Some(&running), None);
-        let other = plan(|spec| {
-            spec.load_balancer.on = BalancerNodes::ControlPlane;
-            spec.budgets = Budgets::of(Tuning::KubeadmDocs);
-        });
+        let other = plan(|spec| spec.load_balancer.on = BalancerNodes::ControlPlane);
         let message = differs(&record, &running, &other).unwrap();
         assert!(message.contains("loadBalancer.on: ownNodes → controlPlane"));
         assert!(message.ends_with("this cannot be changed in a running cluster"));
-        // Commands use the recorded plan, with its own budgets.
-        assert_eq!(record.running().unwrap().budgets, running.budgets);
     }
 
     #[test]

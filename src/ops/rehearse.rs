@@ -81,7 +81,8 @@ pub(crate) fn run<T: Send>(
         // The twin might accept a change that the real cluster refuses.
         super::check(&paths, &session.store, &wanted)?;
     }
-    let plan = derive::twin(&with_available_archives(current, &wanted))?;
+    let mut plan = derive::twin(&with_available_archives(current, &wanted))?;
+    plan.budgets = session.budgets(current)?;
     if let Some(unknown) = checks.unknown_origin(&plan) {
         return Err(Refusal::UnknownOrigin(unknown).into());
     }
@@ -132,18 +133,14 @@ fn check_deployed(scenario: &Scenario, twin: &Plan) -> Result<(), Refusal> {
 }
 
 /// The recorded plan with only those image archives that `cluster.yaml` still names. The others may have been deleted.
-/// The budgets for workloads are the file's.
 fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
     let mut images = file.images.clone();
     images.retain(|archive| {
         let mut recorded = current.images.iter();
         recorded.any(|known| known.sha256 == archive.sha256)
     });
-    let mut budgets = current.budgets;
-    budgets.take_workload_budgets(&file.budgets);
     Plan {
         images,
-        budgets,
         ..current.clone()
     }
 }

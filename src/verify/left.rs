@@ -47,7 +47,11 @@ pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
     let record = lab.record();
     let mut plan = record.running().cloned().ok_or(LeftError::Gone)?;
     // These come from cluster.yaml, and the record may lack them.
-    plan.budgets.take_workload_budgets(&before.plan.budgets);
+    plan.take_command_options(&before.plan);
+    // An `up` that changed the timers has recorded the file's budgets, with their new defaults.
+    if (plan.tuning, plan.pod_failover) == (before.plan.tuning, before.plan.pod_failover) {
+        plan.budgets = before.plan.budgets;
+    }
     let parts = record.image.map(|image| image.parts).unwrap_or_default();
     let mut site = Site::open(plan, Arc::new(lab), parts, before.events.clone()).await?;
     site.interrupt = before.interrupt.clone();

@@ -55,8 +55,8 @@ section! {
         node_ready "nodeReady": Limit = by(tuning, 30, 60), word();
         /// Time from the restart of a killed node until its API server, etcd member and load balancer serve requests.
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
-        /// Total time without a reachable endpoint, for each Service outside the system namespaces. This key and the next
-        /// three apply at once, without `regent up`; see `docs/reference/workload-impact.md`.
+        /// Total time without a reachable endpoint, for each Service outside the system namespaces. See
+        /// `docs/reference/workload-impact.md`.
         service_outage "serviceOutage": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The same limit for single Services, by `NAMESPACE/NAME`. It overrides `serviceOutage`.
         services "services": ServiceBudgets = ServiceBudgets::default(), service_budgets(), omit "ServiceBudgets::is_empty";
@@ -66,7 +66,6 @@ section! {
         /// node explains.
         container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
-        /// This key and the next two also apply at once.
         informer_staleness "informerStaleness": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
         informer_failover "informerFailover": Option<Limit> = None, optional_word(), omit "Option::is_none";
@@ -74,17 +73,6 @@ section! {
         time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_word(), omit "Option::is_none";
     }
 }
-
-/// The keys of `budgets` that `verify` takes from the file and not from the lab's record.
-pub(super) const FILE_BUDGETS: [&str; 7] = [
-    "serviceOutage",
-    "services",
-    "leaseUnheld",
-    "containerRestarts",
-    "informerStaleness",
-    "informerFailover",
-    "timeWithoutLeader",
-];
 
 /// Selects the default for a tuning, in seconds.
 fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
@@ -96,7 +84,7 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
 
 impl Budgets {
     /// Replaces the defaults that depend on the timers of nodes and pods, if the file names a pod failover.
-    pub(super) fn with_pod_failover(self, pods: Option<PodFailover>) -> Self {
+    pub fn with_pod_failover(self, pods: Option<PodFailover>) -> Self {
         let defaults = match pods {
             None => return self,
             Some(PodFailover::Fast) => Self::of(Tuning::Fast),
@@ -119,28 +107,22 @@ impl Budgets {
         informers.or(self.time_without_leader).is_some()
     }
 
-    /// Copies the budgets for workloads and client-go, which apply without `regent up`.
-    #[doc(hidden)]
-    pub fn take_workload_budgets(&mut self, file: &Self) {
-        self.service_outage = file.service_outage;
-        self.services = file.services;
-        self.lease_unheld = file.lease_unheld;
-        self.container_restarts = file.container_restarts;
-        self.informer_staleness = file.informer_staleness;
-        self.informer_failover = file.informer_failover;
-        self.time_without_leader = file.time_without_leader;
+    /// Returns these budgets with `file`'s value for each key that `is_given`.
+    pub(super) fn overridden(self, file: Self, is_given: impl Fn(&str) -> bool) -> Self {
+        let [mut values, given] = [self, file].map(|it| json!(it));
+        for (key, value) in given.as_object().into_iter().flatten() {
+            if is_given(key) {
+                values[key] = value.clone();
+            }
+        }
+        serde_json::from_value(values).unwrap_or(file)
     }
 
-    /// Returns each key that has a time limit and needs `regent up`, with that limit, in declaration order.
+    /// Returns each key that has a time limit, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
-        let values = serde_json::to_value(self).unwrap_or_default();
-        let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
-        let is_time = |key: &&Key| key.name != "clusterDnsFailures";
-        let recorded = Self::KEYS
-            .iter()
-            .filter(|key| !FILE_BUDGETS.contains(&key.name));
-        let times = recorded.filter(is_time);
-        times.map(move |key| (key.name, text(key)))
+        let values = json!(self);
+        let limit = move |key: &Key| Some((key.name, values[key.name].as_str()?.to_owned()));
+        Self::KEYS.iter().filter_map(limit)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::diagnostic::{Diagnostics, Mark, ValueError};
 use super::reader::{Positions, Reader};
 use super::section::Section;
-use super::{ClusterSpec, Machine, rules};
+use super::{Budgets, ClusterSpec, Machine, rules};
 use crate::config::yaml;
 
 /// The maximum file size, in bytes. The commented default file has about 6 KiB.
@@ -31,6 +31,12 @@ impl Loaded {
             warnings,
             positions,
         }
+    }
+
+    /// The budgets that the file sets, and `defaults` for the others.
+    pub fn budgets_over(&self, defaults: Budgets) -> Budgets {
+        let is_given = |key: &str| self.positions.of(&format!("budgets.{key}")).is_some();
+        defaults.overridden(self.spec.budgets, is_given)
     }
 
     /// Creates an error at a key's position, for a problem found outside the file, such as unreadable `manifests`.

@@ -110,15 +110,15 @@ fn durations_follow_go_syntax() {
 }
 
 #[test]
-fn budgets_for_workloads_apply_without_up() {
-    let keys = "budgets: {serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0, leaseUnheld: 1s, \
+fn budgets_need_no_up() {
+    let keys = "budgets: {watchGap: 1s, serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0, leaseUnheld: 1s, \
                 informerStaleness: 5s, informerFailover: 50s, timeWithoutLeader: 25s}";
     let budgets = spec(keys).budgets;
     assert_eq!(
         budgets.services.limits()["default/shop"],
         Limit::seconds(60)
     );
-    let mut running = crate::fixture::planned(|_| {});
+    let running = crate::fixture::planned(|_| {});
     assert!(
         !serde_json::to_string(&running)
             .unwrap()
@@ -126,8 +126,6 @@ fn budgets_for_workloads_apply_without_up() {
     );
     let wanted = crate::fixture::planned(|spec| spec.budgets = budgets);
     assert_eq!(crate::plan::difference(&running, &wanted), []);
-    running.take_command_options(&wanted);
-    assert_eq!(running.budgets, budgets);
     assert_refused("budgets: {services: {shop.web.svc: 2s}}", "`web/shop`");
     assert_refused("budgets: {services: {default/shop: 2}}", "write `2s`");
     assert_refused("budgets: {services: [default/shop]}", "must be a map");

@@ -13,9 +13,7 @@ use std::net::Ipv4Addr;
 pub use self::kind::ChangeKind;
 use super::{BackupPlan, CustomSettings, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
-use crate::config::{
-    BalancerNodes, Budgets, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG,
-};
+use crate::config::{BalancerNodes, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
 /// The key of a [`Change`] of the control plane endpoint.
 pub const ENDPOINT: &str = "controlPlane.endpoint";
@@ -89,6 +87,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         packages: _,
         caches: _,
         verify_labels: _,
+        budgets: _,
         // Compared below: the endpoints and the client certificate.
         existing_etcd: _,
         extra_sans,
@@ -103,7 +102,6 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         backup,
         manifests,
         access,
-        budgets,
     } = now;
     let mut found = Changes::default();
     let never = Reach::Never;
@@ -200,7 +198,6 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
     found.access(access, &wanted.access);
-    found.budgets(budgets, &wanted.budgets);
     found.0
 }
 
@@ -372,14 +369,6 @@ impl Changes {
                 wanted => wanted,
             };
             self.add(format!("manifest {name}"), &now, &wanted, Reach::Up);
-        }
-    }
-
-    fn budgets(&mut self, now: &Budgets, wanted: &Budgets) {
-        let [old, new] = [now, wanted].map(|it| it.cluster_dns_failures);
-        self.compare("budgets.clusterDnsFailures", &old, &new, Reach::Up);
-        for ((key, now), (_, wanted)) in now.limits().zip(wanted.limits()) {
-            self.compare(format!("budgets.{key}"), &now, &wanted, Reach::Up);
         }
     }
 }

@@ -176,7 +176,6 @@ impl Plan {
         self.packages = file.packages;
         self.sources.clone_from(&file.sources);
         self.verify_labels.clone_from(&file.verify_labels);
-        self.budgets.take_workload_budgets(&file.budgets);
     }
 
     /// Whether only regent can have given a node this name. Some owners also call their servers `m1` or `w1`.

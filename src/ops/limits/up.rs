@@ -99,7 +99,6 @@ pub(in crate::ops) fn refusals_of(preview: &Preview, limits: &[Limit]) -> Vec<Re
 /// Whether `up` needs nothing from the store if the cluster is healthy. Then a cluster at any version, even one that
 /// regent cannot get, is left as it is.
 fn needs_only_recording(record: &Record, now: &Plan, wanted: &Plan) -> bool {
-    let is_for_commands = |kind| matches!(kind, ChangeKind::Backups | ChangeKind::Budgets);
     let changes = difference(now, wanted);
     // Otherwise `up` fetches one for `regent kubectl`.
     let has_kubectl = wanted.kubernetes.is_too_old() || program::find("kubectl").is_some();
@@ -107,7 +106,9 @@ fn needs_only_recording(record: &Record, now: &Plan, wanted: &Plan) -> bool {
         && wanted.nodes.iter().all(|node| node.adopted)
         && record.operation.is_none()
         && record.to_bear.is_empty()
-        && changes.iter().all(|change| is_for_commands(change.kind()))
+        && changes
+            .iter()
+            .all(|change| change.kind() == ChangeKind::Backups)
 }
 
 /// The limits that do not apply to one `up`.

@@ -1,6 +1,7 @@
-//! Reads the user's checks from `cluster.yaml`, once for each command.
+//! Reads what a verification takes from `cluster.yaml`: the user's checks and the budgets.
 
-use regent_model::config::{self, Loaded};
+use regent_model::config::{self, Budgets, Loaded};
+use regent_model::plan::Plan;
 use regent_verify::Checks;
 
 use super::Session;
@@ -26,6 +27,16 @@ impl Session<'_> {
         let variables = variables.chain(twin);
         let variables = variables.map(|(name, value)| (name.to_owned(), value));
         Ok(checks.clone().for_cluster(variables.collect(), self.twin))
+    }
+
+    /// The budgets that `cluster.yaml` sets. The others have the defaults for the timers of the `running` cluster, which
+    /// the file may be ahead of.
+    pub(crate) fn budgets(&self, running: &Plan) -> Result<Budgets, CommandError> {
+        let bytes = cluster_file::bytes(&self.file)?;
+        let loaded = config::load_checks(&String::from_utf8_lossy(&bytes), self.file.as_str());
+        let loaded = loaded.map_err(ClusterFileError::Wrong)?;
+        let defaults = Budgets::of(running.tuning).with_pod_failover(running.pod_failover);
+        Ok(loaded.map_or(defaults, |loaded| loaded.budgets_over(defaults)))
     }
 
     fn read_checks(&self) -> Result<Checks, CommandError> {

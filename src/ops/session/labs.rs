@@ -72,21 +72,11 @@ impl Session<'_> {
                 "{error}; using the running cluster's recorded settings"
             )),
         };
-        if differs.is_some() {
-            self.take_workload_budgets(&mut opened.plan);
+        // A verification has already refused a file whose budgets cannot be read. Other commands need none.
+        if let Ok(budgets) = self.budgets(&opened.plan) {
+            opened.plan.budgets = budgets;
         }
         Ok((opened, differs))
-    }
-
-    /// Takes the budgets for workloads from a file that may have errors in other keys, so that none turns them off.
-    fn take_workload_budgets(&self, plan: &mut Plan) {
-        let Ok(bytes) = ops::cluster_file::bytes(&self.file) else {
-            return;
-        };
-        let text = String::from_utf8_lossy(&bytes);
-        if let Ok(Some(loaded)) = regent_model::config::load_checks(&text, self.file.as_str()) {
-            plan.budgets.take_workload_budgets(&loaded.spec.budgets);
-        }
     }
 
     /// Resolves `driver: auto`: the driver of the existing lab, or else the best one for this host.

@@ -1,12 +1,10 @@
-//! Reads `checks` from a file that may have errors elsewhere. An error is fatal only if it could turn off a check, or a
-//! budget that applies without `regent up`.
+//! Reads `checks` and `budgets` from a file that may have errors elsewhere. An error is fatal only if it could turn off
+//! a check or a budget.
 
 use std::ops::Range;
 
 use super::{CheckSpec, KINDS};
-use crate::config::budgets::FILE_BUDGETS;
 use crate::config::diagnostic::{Diagnostics, Mark, ValueError};
-use crate::config::reader::Positions;
 use crate::config::section::Section;
 use crate::config::suggest::closest;
 use crate::config::yaml::{self, Node, Value};
@@ -17,11 +15,11 @@ const KEY: &str = "checks";
 /// Other tools' words for checks.
 const SYNONYMS: [&str; 4] = ["probes", "tests", "assertions", "monitors"];
 
-/// Loads `cluster.yaml` for its `checks` and [`FILE_BUDGETS`]. The other values of the result may be defaults in place of
+/// Loads `cluster.yaml` for its `checks` and `budgets`. The other values of the result may be defaults in place of
 /// invalid ones. None if the text is not YAML, and has nothing that looks like either.
 ///
 /// # Errors
-/// If an error of the file could hide a check or one of those budgets.
+/// If an error of the file could hide a check or a budget.
 pub fn load_checks(text: &str, file_name: &str) -> Result<Option<Loaded>, Diagnostics> {
     let (read, mut marks) = load::read(text, &Machine::default(), &Overrides::new());
     let Some((spec, positions)) = read else {
@@ -37,9 +35,7 @@ pub fn load_checks(text: &str, file_name: &str) -> Result<Option<Loaded>, Diagno
     {
         let has_error = |span: &Range<usize>| errors.iter().any(|at| span.contains(at));
         let strays = strays(&entries, has_error);
-        if positions.is_wrong(KEY)
-            || !strays.is_empty()
-            || hides_budget(text, &entries, &positions, has_error)
+        if positions.is_wrong(KEY) || !strays.is_empty() || hides_budget(text, &entries, has_error)
         {
             let unreported = strays.into_iter().filter(|span| !has_error(span));
             marks.extend(unreported.map(|span| {
@@ -125,40 +121,17 @@ fn nested_strays(node: &Node, found: &mut Vec<Range<usize>>) {
     }
 }
 
-/// Whether one of [`FILE_BUDGETS`] is invalid, misspelt or misplaced.
+/// Whether a budget is invalid, misspelt or misplaced.
 fn hides_budget(
     text: &str,
     top: &[(Node, Node)],
-    positions: &Positions,
     has_error: impl Fn(&Range<usize>) -> bool,
 ) -> bool {
-    let has_budget = |entry: &(Node, Node)| mentions_budget(text.get(span(entry)).unwrap_or(text));
-    let is_dropped = |entry: &(Node, Node), earlier: &[(Node, Node)]| {
-        let key = word(&entry.0);
-        if !FILE_BUDGETS.contains(&key) {
-            return means_file_budget(key) || has_budget(entry);
-        }
-        let is_repeated = earlier.iter().any(|(other, _)| word(other) == key);
-        is_repeated || positions.is_wrong(&format!("budgets.{key}"))
-    };
-    let real = top.iter().position(|(key, _)| word(key) == "budgets");
-    let mut top = top.iter().enumerate();
-    top.any(|(index, entry)| match &entry.1.value {
-        Value::Mapping(budgets) if Some(index) == real => {
-            (0..budgets.len()).any(|at| is_dropped(&budgets[at], &budgets[..at]))
-        }
-        _ => has_error(&span(entry)) && has_budget(entry),
+    let mut wrong = top.iter().filter(|entry| has_error(&span(entry)));
+    wrong.any(|entry| {
+        resembles(word(&entry.0), "budgets")
+            || mentions_budget(text.get(span(entry)).unwrap_or(text))
     })
-}
-
-/// Whether a key in `budgets` is probably meant as one of [`FILE_BUDGETS`], or as an entry of `services`.
-fn means_file_budget(key: &str) -> bool {
-    const TOPICS: [&str; 6] = ["service", "lease", "restart", "informer", "leader", "/"];
-    let lower = key.to_lowercase();
-    match closest(key, Budgets::KEYS.iter().map(|known| known.name)) {
-        Some(meant) => FILE_BUDGETS.contains(&meant),
-        None => TOPICS.into_iter().any(|topic| lower.contains(topic)),
-    }
 }
 
 /// Whether text that need not be YAML has a key like `checks`, or one that every check needs.
@@ -166,11 +139,14 @@ fn mentions_check(text: &str) -> bool {
     keys(text).any(|key| resembles(key, KEY) || matches!(key, "budget" | "ledger"))
 }
 
-/// Whether text that need not be YAML has one of [`FILE_BUDGETS`].
+/// Whether text that need not be YAML has `budgets`, or one of its keys.
 fn mentions_budget(text: &str) -> bool {
-    // Shorter words, such as `service` and `container`, have other uses.
-    let is_budget =
-        |word: &str| word.len() >= 10 && closest(word, FILE_BUDGETS.into_iter()).is_some();
+    let names = || Budgets::KEYS.iter().map(|key| key.name);
+    // Short words, such as `services` and `container`, have other uses.
+    let is_budget = |word: &str| match word.len() {
+        10.. => closest(word, names()).is_some(),
+        _ => word == "budgets" || (word != "services" && names().any(|name| name == word)),
+    };
     let has_services =
         keys(text).any(|key| key == "services") && keys(text).any(|key| key.contains('/'));
     has_services || without_comments(text).flat_map(words).any(is_budget)

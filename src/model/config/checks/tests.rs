@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::config::{Budgets, Tuning};
 
 const HEAD: &str = "apiVersion: regent/v1\nname: demo\n";
 const SHOP: &str = "- {name: shop, http: \"http://shop.default/healthz\", budget: 2s}\n";
@@ -115,7 +116,7 @@ fn a_typo_never_turns_a_check_off() {
 }
 
 #[test]
-fn a_typo_never_turns_a_budget_of_the_file_off() {
+fn a_typo_never_turns_a_budget_off() {
     for rest in [
         "budgets: {serviceOutgae: 1s}",
         "budgets: {serviceDowntime: 1s}",
@@ -129,6 +130,14 @@ fn a_typo_never_turns_a_budget_of_the_file_off() {
         "informerStaleness: 1s",
         "verify: {services: {a/b: 1s}}",
         "budgets: {serviceOutage: 1s}\nworkers: [",
+        "budgets: {writeOutage: soon}",
+        "budgets: {podServiceSilenc: 1s}",
+        "budgets: {other: 1s}",
+        "budgets: 3",
+        "budget: {writeOutage: 1s}",
+        "budgest: {readOutgae: 1s}",
+        "watchGap: 1s",
+        "budgets: {nodeReady: 1s}\n\tworkers: {}",
     ] {
         assert!(read(rest).is_err(), "{rest}");
     }
@@ -136,9 +145,28 @@ fn a_typo_never_turns_a_budget_of_the_file_off() {
 
 #[test]
 fn errors_elsewhere_leave_the_budgets_of_the_file_on() {
-    let text = format!("{HEAD}network: 3\nbudgets: {{writeOutage: soon, containerRestarts: 1}}\n");
+    let text = format!("{HEAD}network: 3\nbudgets: {{containerRestarts: 1}}\n");
     let loaded = load_checks(&text, "cluster.yaml").unwrap().unwrap();
     assert_eq!(loaded.spec.budgets.container_restarts, Some(1));
+}
+
+/// A tuning that `up` has not applied must not loosen the budgets.
+#[test]
+fn the_file_sets_budgets_and_the_running_cluster_their_defaults() {
+    let text = format!(
+        "{HEAD}loadBalancer: {{tuning: kubeadm-docs}}
+budgets: {{writeOutage: 10ms, readOutage: 20s, clusterDnsFailures: 1%, services: {{a/b: 1s}}}}"
+    );
+    let loaded = load_checks(&text, "cluster.yaml").unwrap().unwrap();
+    let (file, running) = (loaded.spec.budgets, Budgets::of(Tuning::Fast));
+    let expected = Budgets {
+        write_outage: "10ms".parse().unwrap(),
+        read_outage: Limit::seconds(20),
+        cluster_dns_failures: "1%".parse().unwrap(),
+        services: file.services,
+        ..running
+    };
+    assert_eq!(loaded.budgets_over(running), expected);
 }
 
 #[test]
@@ -146,9 +174,8 @@ fn a_file_without_checks_may_have_any_error() {
     for rest in [
         "workers: [",
         "workers: [ # checks: none\n# budgets: {serviceOutage: 1s}",
-        "budgets: {writeOutage: 1s}\n\tworkers: {labels: {service: check}}",
+        "network: {}\n\tworkers: {labels: {service: check}}",
         "timeout: 5m",
-        "budget: {writeOutage: 1s}",
         "network: {services: 10.96.0.0/12}",
     ] {
         assert_eq!(read(rest), Ok(Vec::new()), "{rest}");
@@ -163,9 +190,6 @@ fn errors_elsewhere_leave_the_checks_on() {
         "workers: {count: many, labels: {check: \"true\"}}\n",
         "workers: {count: many, labels: {http: \"true\"}}\n",
         "budgets: {writeOutage: 1s}\nnetwork: 3\n",
-        "budgets: {writeOutage: soon, podServiceSilenc: 1s, other: 1s}\n",
-        "budgest: {writeOutage: 1s}\n",
-        "budgets: 3\n",
     ] {
         let names = |rest: String| read(&rest).map(|checks| checks.len());
         assert_eq!(names(format!("{other}checks:\n{SHOP}")), Ok(1), "{other}");

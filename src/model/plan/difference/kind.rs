@@ -23,7 +23,6 @@ pub enum ChangeKind {
     /// What a lab's host provides, such as egress and ports.
     HostService,
     Backups,
-    Budgets,
     Other,
 }
 
@@ -40,7 +39,6 @@ impl Change {
             "network.extraSans" => ChangeKind::CertificateNames,
             "backup" => ChangeKind::Backups,
             key if key.starts_with("kubeadm.") => ChangeKind::ComponentSettings,
-            key if key.starts_with("budgets.") => ChangeKind::Budgets,
             key if HOST_SERVICES.iter().any(|it| key.starts_with(it)) => ChangeKind::HostService,
             // Such as `workers.memory`, or `w1's memory`.
             key => match key.rsplit(['.', ' ']).next() {

@@ -22,7 +22,7 @@ fn changes(change: impl FnOnce(&mut ClusterSpec)) -> Vec<(String, Reach)> {
 #[test]
 fn differences_use_the_words_of_the_file() {
     type Edit = fn(&mut ClusterSpec);
-    let table: [(Edit, &str, Reach); 15] = [
+    let table: [(Edit, &str, Reach); 14] = [
         (
             |spec| spec.control_plane.memory = Memory::gib(3),
             "controlPlane.memory: 2GiB → 3GiB",
@@ -93,11 +93,6 @@ fn differences_use_the_words_of_the_file() {
             |spec| spec.hypervisor.connect = "lxc:///system".parse().unwrap(),
             "hypervisor.connect: private → lxc:///system",
             Reach::Never,
-        ),
-        (
-            |spec| spec.budgets.write_outage = "1500ms".parse().unwrap(),
-            "budgets.writeOutage: 3s → 1500ms",
-            Reach::Up,
         ),
     ];
     assert_eq!(changes(|_| {}), []);
