@@ -116,6 +116,14 @@ pub enum MatrixError {
         /// What is wrong.
         why: String,
     },
+    /// There are more shards than cells.
+    #[error("shard {part} has no cell, so it would test nothing: the matrix has only {cells}")]
+    EmptyShard {
+        /// The shard's number.
+        part: usize,
+        /// The number of cells in the whole matrix.
+        cells: usize,
+    },
     /// The results so far cannot be read.
     #[error(transparent)]
     Begun(#[from] ReadError),
@@ -166,6 +174,7 @@ impl Matrix {
                 twin: row.twin.clone(),
                 original: None,
                 short: row.short,
+                required: false,
                 seen: None,
                 repeated: Vec::new(),
                 figures: None,
@@ -248,10 +257,18 @@ impl Matrix {
     }
 
     /// Keeps one shard. Cells are dealt out in turn, because neighbouring cells take a similar time.
-    pub fn keep(&mut self, Shard { part, of }: Shard) {
+    ///
+    /// # Errors
+    /// If the shard has no cell.
+    pub fn keep(&mut self, Shard { part, of }: Shard) -> Result<(), MatrixError> {
+        let cells = self.cells.len();
+        if part > cells {
+            return Err(MatrixError::EmptyShard { part, cells });
+        }
         let mut index = 0..;
         self.cells
             .retain(|_| index.next().is_some_and(|index| index % of == part - 1));
+        Ok(())
     }
 
     /// The indices of the open cells that run on the cluster itself.
@@ -304,8 +321,7 @@ impl Matrix {
 
     /// Says how many cells are as expected. Unsupported cells are counted separately, because they prove nothing.
     pub fn headline(&self) -> String {
-        let is_missing = |cell: &&Cell| matches!(cell.seen, Some(Seen::Missing(_)));
-        let missing = self.cells.iter().filter(is_missing).count();
+        let missing = self.cells.iter().filter(|cell| cell.is_skipped()).count();
         let fine = self.cells.iter().filter(|cell| cell.is_fine()).count() - missing;
         let text = format!("{fine} of {} as expected", self.cells.len());
         match missing {
@@ -314,11 +330,9 @@ impl Matrix {
         }
     }
 
-    /// Whether every cell has run and is as expected, or is unsupported. At least one cell must have a result, unless
-    /// the matrix is an empty shard.
+    /// Whether every cell is as expected or skipped, and at least one has a result.
     pub fn is_fine(&self) -> bool {
-        let is_shown = self.cells.is_empty() || self.cells.iter().any(Cell::is_graded);
-        is_shown && self.cells.iter().all(Cell::is_fine)
+        self.cells.iter().any(Cell::is_graded) && self.cells.iter().all(Cell::is_fine)
     }
 
     /// The distinct faults and targets: the rows and columns of the page.

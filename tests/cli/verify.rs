@@ -137,3 +137,17 @@ fn what_regent_writes_for_the_user_has_the_user_s_umask() {
     ]);
     shell.current_dir(&scratch).assert().success();
 }
+
+#[test]
+fn a_shard_without_a_cell_is_refused() {
+    let scratch = scratch();
+    let row = "- {faults: [kill], targets: [m1], expect: returns}";
+    fs::write(scratch.path().join("m.yaml"), row).unwrap();
+    assert_eq!(code(&regent(scratch.path(), &["init"])), 0);
+    let refused = regent(
+        scratch.path(),
+        &["verify", "--matrix=m.yaml", "--shard=2/2"],
+    );
+    let error = stderr(&refused);
+    assert!(code(&refused) == 2 && error.contains("no cell"), "{error}");
+}

@@ -51,10 +51,10 @@ pub fn an_interrupted_matrix_resumes(lab: &Lab) -> Result {
     let directory = directory.ok_or_else(|| format!("expected how to resume in {output}"))?;
 
     let matrix = complete(lab, &format!("verify --resume {directory}"))?;
-    expect(matrix.is_fine(), matrix.text())?;
+    let fine = Vec::from_iter(matrix.cells.iter().map(Cell::is_fine));
+    expect(fine == [true, false, true], matrix.text())?;
     let cells = [
-        r#"tests="3""#,
-        r#"skipped="1""#,
+        r#"failures="1""#,
         "pause (5s) of m2 during regent etcd defrag",
     ];
     contains_all(

@@ -93,9 +93,7 @@ pub(crate) fn run(
             source,
         });
     }
-    // A shard passes even if none of its cells is supported: another shard may have the results.
-    let shard_passed = request.shard.is_some() && matrix.cells.iter().all(Cell::is_fine);
-    let passed = shard_passed || matrix.is_fine();
+    let passed = matrix.is_fine();
     Ok((matrix, passed))
 }
 
@@ -120,7 +118,7 @@ impl Request {
             matrix.shorten();
         }
         if let Some(shard) = self.shard {
-            matrix.keep(shard);
+            matrix.keep(shard)?;
         }
         Ok(matrix)
     }
@@ -171,7 +169,7 @@ fn bind_to(matrix: &mut Matrix, cluster: &ClusterName) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses a cell that names an unknown node, which is likely a typo. A cell whose role is missing is only skipped.
+/// Refuses a cell that names an unknown node, which is likely a typo. A cell whose role is missing fails in its turn.
 fn check_node_names(matrix: &Matrix, indices: &[usize], plan: &Plan) -> Result<()> {
     for &index in indices {
         let mut scenario = matrix.cells[index]

@@ -42,6 +42,9 @@ pub struct Cell {
     /// Whether it belongs to the short part of the matrix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub short: bool,
+    /// Whether it fails if it cannot run. That holds for a user's own file, which was written for this cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub required: bool,
     /// The result, once the cell has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Seen>,
@@ -224,16 +227,21 @@ impl Cell {
         matches!(self.seen, Some(Seen::Grade { .. }))
     }
 
+    /// Whether the cell is unsupported, and need not run.
+    pub(crate) fn is_skipped(&self) -> bool {
+        matches!(self.seen, Some(Seen::Missing(_))) && !self.required
+    }
+
     /// Whether the cell must still run. A void run is repeated.
     pub fn is_open(&self) -> bool {
         matches!(self.seen, None | Some(Seen::Void { .. }))
     }
 
-    /// Whether the result is as expected or better, or the cell is unsupported.
+    /// Whether the result is as expected or better, or the cell is skipped.
     pub fn is_fine(&self) -> bool {
         match &self.seen {
             Some(Seen::Grade { grade, .. }) => *grade <= self.expect,
-            Some(Seen::Missing(_)) => true,
+            Some(Seen::Missing(_)) => !self.required,
             Some(Seen::Void { .. }) | None => false,
         }
     }
@@ -258,6 +266,7 @@ impl Cell {
         };
         match &self.seen {
             None => "not run".to_owned(),
+            Some(Seen::Missing(_)) if self.required => "CANNOT RUN".to_owned(),
             Some(Seen::Missing(_)) => "unsupported".to_owned(),
             Some(Seen::Void { .. }) => "void".to_owned(),
             Some(Seen::Grade { grade, .. }) if *grade > expect => {

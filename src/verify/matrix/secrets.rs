@@ -45,7 +45,7 @@ impl Cell {
 }
 
 impl Matrix {
-    /// Parses the text of a user's matrix file. Its cells show no secrets.
+    /// Parses the text of a user's matrix file. Its cells are required, and show no secrets.
     ///
     /// # Errors
     /// If the text is not a valid matrix.
@@ -53,6 +53,7 @@ impl Matrix {
         let file = camino::absolute_utf8(path).unwrap_or_else(|_| path.to_owned());
         let mut matrix = Self::wanted(text, path)?;
         for (index, cell) in matrix.cells.iter_mut().enumerate() {
+            cell.required = true;
             let redacted = cell.redacted();
             if redacted != *cell {
                 let written = std::mem::replace(cell, redacted);

@@ -36,7 +36,7 @@ fn a_row_has_a_cell_for_each_fault_and_target() {
     );
     let last = matrix.cells[4].scenario().unwrap();
     assert_eq!(last.hold, Duration::from_secs(5));
-    matrix.keep("2/3".parse().unwrap());
+    matrix.keep("2/3".parse().unwrap()).unwrap();
     assert_eq!(
         words(&matrix),
         ["kill of w1", "restart (5s) of load-balancer"]
@@ -285,9 +285,23 @@ fn a_matrix_of_only_unsupported_cells_does_not_pass() {
     assert!(!matrix.is_fine());
     matrix.cells[0].seen = Some(seen_grade("returns"));
     assert!(matrix.is_fine());
-    // As with `--shard 3/3` of two cells.
     matrix.cells.clear();
-    assert!(matrix.is_fine());
+    assert!(!matrix.is_fine());
+}
+
+#[test]
+fn a_cell_of_the_user_s_file_fails_if_it_cannot_run() {
+    let scratch = regent_testing::TempDir::new();
+    let row = "- {faults: [kill, disk-full], targets: [m1], expect: returns}";
+    let mut matrix = Matrix::of_user(row, "m.yaml".into()).unwrap();
+    matrix.cells[0].seen = Some(seen_grade("returns"));
+    matrix.cells[1].seen = Some(Seen::Missing("the disk is the host's".to_owned()));
+    matrix.write(&scratch).unwrap();
+    let matrix = Matrix::to_resume(&scratch).unwrap();
+    assert!(!matrix.is_fine());
+    assert_eq!(matrix.headline(), "1 of 2 as expected");
+    let junit = report::of_matrix(&matrix).unwrap();
+    assert!(junit.contains(r#"failures="1" skipped="0""#), "{junit}");
 }
 
 /// A void run leaves no figures.

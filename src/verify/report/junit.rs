@@ -134,7 +134,7 @@ impl Case {
 }
 
 /// Returns one test case for each cell of a matrix, after one for each of its repeated runs. A cell fails if it is
-/// worse than expected or void. It is skipped if it does not apply to the cluster or has not run yet.
+/// worse than expected, void, or required but unsupported. It is skipped if it need not run or has not run yet.
 pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
     let case = |cell: &Cell| {
         let message = match cell.reasons() {
@@ -143,7 +143,8 @@ pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
         };
         let message = Some(Message { message });
         let (failure, skipped) = match &cell.seen {
-            None | Some(Seen::Missing(_)) => (None, message),
+            None => (None, message),
+            Some(_) if cell.is_skipped() => (None, message),
             Some(_) if cell.is_fine() => (None, None),
             Some(_) => (message, None),
         };
