@@ -20,9 +20,15 @@
   short: true
 # Without quorum, or without the only load balancer, the API is down until the nodes return. No data is lost.
 - faults: [power-cut]
-  targets: [etcd-quorum, virtual-ip-holder]
+  targets: [etcd-quorum]
   hold: 10s
   expect: returns
+  short: true
+- faults: [power-cut]
+  targets: [virtual-ip-holder]
+  hold: 10s
+  expect: returns
+  withStandby: survives
   short: true
 # The pause ends before the load balancer drops the node, so pending requests are answered then.
 - faults: [pause]
@@ -116,7 +122,13 @@
 - faults: [stop]
   targets: [any-worker]
   expect: survives
-- faults: [kill, stop, link-down, packet-loss 30%]
+- faults: [kill, stop, link-down]
+  targets: [virtual-ip-holder]
+  hold: 10s
+  expect: returns
+  withStandby: survives
+# Enough of the holder's advertisements arrive, so it keeps the address.
+- faults: [packet-loss 30%]
   targets: [virtual-ip-holder]
   hold: 10s
   expect: returns
@@ -132,9 +144,14 @@
   targets: [any-worker]
   expect: 12s
 - faults: [pause]
-  targets: [etcd-quorum, control-plane, virtual-ip-holder]
+  targets: [etcd-quorum, control-plane]
   hold: 5s
   expect: returns
+- faults: [pause]
+  targets: [virtual-ip-holder]
+  hold: 5s
+  expect: returns
+  withStandby: survives
 - faults: [link-down]
   targets: [etcd-leader, any-worker]
   expect: returns
@@ -200,6 +217,7 @@
   targets: [virtual-ip-holder]
   hold: 5s
   expect: returns
+  withStandby: survives
 # Packet delay needs netem in the kernel. The faults after it need virtual machines or host nodes, because
 # containers share the host's disk and clock.
 - faults: [packet-delay]

@@ -6,9 +6,11 @@ use camino::Utf8Path;
 use jiff::Timestamp;
 use regent_clients::kubernetes::{Access, check_admin_kubeconfig};
 use regent_infra::host_checks::{self, Finding};
+use regent_infra::lab::Record;
 use regent_infra::provider::examine_host;
 use regent_infra::server_checks;
 use regent_model::config::Destination;
+use regent_model::plan::Plan;
 use regent_reconcile::{self as reconcile, ObserveTimeouts};
 use regent_verify::availability::{self, ClusterFinding};
 
@@ -62,7 +64,7 @@ pub(crate) fn cluster(
         || access.context.is_some()
         || std::env::var_os("KUBECONFIG").is_some();
     let paths = session.own_paths(LockMode::Look).ok();
-    let admin = paths.map(|paths| paths.kubeconfig());
+    let admin = paths.as_ref().map(|paths| paths.kubeconfig());
     let admin = admin.filter(|path| path.exists());
     if is_named || admin.is_none() {
         let own = Access {
@@ -71,8 +73,11 @@ pub(crate) fn cluster(
         };
         let is_managed =
             admin.is_some() && session.wait(NOTHING_CHANGED, access.is_same_cluster(own))?;
+        let managed = paths.filter(|_| is_managed);
+        let record = managed.and_then(|paths| session.readable_record(paths.cluster()));
+        let plan = record.as_ref().and_then(Record::running);
         let findings = session.wait(NOTHING_CHANGED, async {
-            let mut findings = examine_api(access, is_managed).await?;
+            let mut findings = examine_api(access, plan).await?;
             let checks = reconcile::check_through_endpoint(&access.connect_once().await?).await;
             health::add(&mut findings, checks, is_managed);
             Ok::<_, CommandError>(findings)
@@ -95,7 +100,8 @@ pub(crate) fn cluster(
             context: None,
         };
         // If the API does not answer, the nodes' disks may show why.
-        let mut findings = examine_api(access, true).await.unwrap_or_else(|error| {
+        let examined = examine_api(access, Some(&site.plan)).await;
+        let mut findings = examined.unwrap_or_else(|error| {
             let expired = check_admin_kubeconfig(&kubeconfig).err();
             let error = expired.map_or(error, CommandError::from);
             let remedy = "run `regent up --dry-run` to see the repair steps";
@@ -117,13 +123,17 @@ pub(crate) fn cluster(
     })
 }
 
+/// Examines a cluster through its API. `plan` is the running one, if regent manages the cluster.
 async fn examine_api(
     access: Access<'_>,
-    is_managed: bool,
+    plan: Option<&Plan>,
 ) -> Result<Vec<ClusterFinding>, CommandError> {
     let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
-    let observed = availability::look(&kubernetes, &endpoint).await?;
-    let findings = availability::examine_as(&observed, Timestamp::now(), is_managed).into_iter();
+    let mut observed = availability::look(&kubernetes, &endpoint).await?;
+    let balancers = plan.into_iter().flat_map(Plan::load_balancers);
+    observed.balancers = balancers.map(|node| node.name.to_string()).collect();
+    let findings =
+        availability::examine_as(&observed, Timestamp::now(), plan.is_some()).into_iter();
     let predictions = availability::predict(&kubernetes).await;
     Ok(findings
         .map(ClusterFinding::from)

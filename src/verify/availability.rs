@@ -33,6 +33,8 @@ pub struct Seen {
     pub by_kubeadm: bool,
     /// kubeadm's `controlPlaneEndpoint`.
     pub endpoint: Option<String>,
+    /// The nodes that can serve that endpoint, if regent manages them. The API does not show them.
+    pub balancers: Vec<String>,
     /// The control-plane nodes whose API servers are endpoints of the `kubernetes` Service.
     pub serving: BTreeSet<String>,
     /// The etcd pods; empty with external etcd.
@@ -126,6 +128,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
         nodes,
         by_kubeadm: !founded.missing.contains(&lacks),
         endpoint: founded.endpoint.configuration,
+        balancers: Vec::new(),
         serving,
         members,
         left,
@@ -236,7 +239,38 @@ fn endpoint(cluster: &Seen, is_managed: bool) -> State {
                 }
             ),
         ),
-        None => fine(endpoint),
+        None => balancers(cluster, endpoint),
+    }
+}
+
+fn balancers(cluster: &Seen, endpoint: &str) -> State {
+    // A single control-plane node has its own finding.
+    let is_control_plane = |name: &String| control_plane_nodes(cluster).any(|it| it.name == *name);
+    match &*cluster.balancers {
+        [] => fine(format!(
+            "{endpoint}, unless a single machine serves it (not checked)"
+        )),
+        [only] if !is_control_plane(only) => missing(
+            format!(
+                "{only} is the only load balancer: if it fails, no client or node reaches {endpoint}"
+            ),
+            "set `loadBalancer.count` to 2 in cluster.yaml (on servers, add one to `loadBalancer.machines`), then run `regent up`",
+        ),
+        all => fine(format!("{endpoint}, on {}", all.join(", "))),
+    }
+}
+
+/// Judges an external etcd by the addresses that an API server has for it.
+fn external_etcd(cluster: &Seen) -> State {
+    let mut flags = cluster.flags.iter();
+    match flags.find_map(|flag| flag.strip_prefix("--etcd-servers=")) {
+        Some(servers) if servers.split(',').count() < 3 => doubtful(
+            format!(
+                "the API servers know only {servers}: fewer than three members tolerate no failure"
+            ),
+            "run three members, and give the API servers the address of each",
+        ),
+        _ => fine("external, so it cannot be checked through the API"),
     }
 }
 
@@ -273,7 +307,7 @@ fn etcd(cluster: &Seen) -> State {
                 "no etcd pod exists",
                 "run `kubectl get pods -n kube-system` to see why",
             ),
-            false => fine("external, so it cannot be checked through the API"),
+            false => external_etcd(cluster),
         };
     }
     let unready = cluster.members.iter().filter(|member| !member.ready);

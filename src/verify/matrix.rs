@@ -67,6 +67,8 @@ struct Row {
     targets: Vec<Target>,
     #[serde(deserialize_with = "expected")]
     expect: Grade,
+    #[serde(default, deserialize_with = "expected_if_given")]
+    with_standby: Option<Grade>,
     hold: Option<Limit>,
     #[serde(default, deserialize_with = "command")]
     during: Option<String>,
@@ -83,6 +85,12 @@ fn expected<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Grade, D::Erro
         )),
         grade => Ok(grade),
     }
+}
+
+fn expected_if_given<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Grade>, D::Error> {
+    expected(deserializer).map(Some)
 }
 
 fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -168,6 +176,7 @@ impl Matrix {
                 },
                 target,
                 expect: row.expect,
+                with_standby: row.with_standby,
                 hold: row.hold,
                 during: row.during.clone(),
                 after: row.after.clone(),

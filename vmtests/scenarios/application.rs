@@ -1,6 +1,7 @@
 //! The user's own application: what `doctor --cluster` predicts, and what the command that it prints then measures.
 
 use crate::harness::prelude::*;
+use crate::harness::regent::last_line;
 use crate::harness::verdicts::{entry, has, judge};
 
 /// A Service loses its only pod with the only worker. `doctor` predicts that, and its command fails the user's check.
@@ -161,11 +162,16 @@ fn redis_results(verdict: &Value) -> Result<[&Value; 3]> {
     Ok([service, check("redis")?, check("orders")?])
 }
 
-/// The findings of `doctor --cluster` about workloads. They must leave the exit code at 0.
+/// The findings of `doctor --cluster` about workloads. Only the single load balancer may be `missing`.
 fn predictions(lab: &Lab, file: &str) -> Result<Value> {
-    let mut findings: Vec<Value> = serde_json::from_value(eventually(|| {
-        lab.json(&format!("-f {file} doctor --cluster"))
-    })?)?;
+    let mut findings = eventually(|| {
+        let output = lab.output(&format!("--json -f {file} doctor --cluster"))?;
+        let all = last_line(&String::from_utf8_lossy(&output.stdout))?;
+        let findings: Vec<Value> = serde_json::from_value(all)?;
+        let is_expected = |it: &Value| it["state"] != "missing" || it["subject"] == "endpoint";
+        expect(findings.iter().all(is_expected), printed(&output))?;
+        Ok(findings)
+    })?;
     findings.retain(|finding| finding["risk"].is_string());
     Ok(findings.into())
 }

@@ -101,7 +101,10 @@ pub fn probe_and_doctor_work_through_a_kubeconfig(lab: &Lab) -> Result {
         has_worked,
         format_args!("clients that write and watch for 3 s: {probed}"),
     )?;
-    lacks(lab.run("exec -- regent doctor --cluster")?, "doubtful")
+    let only = ["lb1 is the only load balancer"];
+    let findings = lab.refuses("exec -- regent doctor --cluster", 1, &only)?;
+    equal(findings.matches("missing").count(), 1)?;
+    lacks(findings, "doubtful")
 }
 
 /// `doctor --ssh` takes the nodes for servers that are already in use. It reports disabled IP forwarding, and only

@@ -36,6 +36,7 @@ fn good() -> Seen {
         nodes: nodes.chain([node("w1", false)]).collect(),
         by_kubeadm: true,
         endpoint: Some("api.example.com:6443".to_owned()),
+        balancers: vec!["lb1".to_owned(), "lb2".to_owned()],
         serving: masters.map(str::to_owned).into(),
         members: masters.map(|on| pod("etcd", on)).into(),
         left: Some(BTreeSet::new()),
@@ -78,6 +79,22 @@ fn finds(subject: &str, what: &str, change: impl FnOnce(&mut Seen)) {
     let wrong = wrong(change);
     let is_named = matches!(&*wrong, [(of, text)] if of == subject && text.contains(what));
     assert!(is_named, "{wrong:?}");
+}
+
+#[test]
+fn a_single_load_balancer_is_a_finding() {
+    finds("endpoint", "lb1 is the only load balancer", |cluster| {
+        cluster.balancers.truncate(1);
+    });
+    assert_eq!(wrong(|cluster| cluster.balancers.clear()), []);
+}
+
+#[test]
+fn an_external_etcd_needs_three_endpoints() {
+    finds("etcd", "only https://a:2379", |cluster| {
+        cluster.members.clear();
+        cluster.flags[1] = "--etcd-servers=https://a:2379".to_owned();
+    });
 }
 
 /// Right after `up`, the member that joined last must not be reported as a defect.
@@ -197,7 +214,7 @@ fn etcd_s_log_names_members_without_a_pod() {
 fn etcd_may_be_elsewhere_and_one_node_has_everything() {
     let external = wrong(|cluster| {
         cluster.members.clear();
-        cluster.flags[1] = "--etcd-servers=https://192.0.2.9:2379".to_owned();
+        cluster.flags[1] = "--etcd-servers=https://a:2379,https://b:2379,https://c:2379".to_owned();
     });
     assert_eq!(external, []);
     let tutorial = wrong(|cluster| {

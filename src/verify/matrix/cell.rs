@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use regent_model::config::{Limit, Overrides};
+use regent_model::plan::{NodeRole, Plan};
 use serde::{Deserialize, Serialize};
 
 use super::secrets::Original;
@@ -24,6 +25,9 @@ pub struct Cell {
     pub target: Target,
     /// The worst acceptable result.
     pub expect: Grade,
+    /// What replaces it on a cluster with two load balancer nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub with_standby: Option<Grade>,
     /// How long the fault is held, if not for the default time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Limit>,
@@ -125,6 +129,13 @@ impl Cell {
             scenario.hold = checked_hold(hold.0).map_err(|why| format!("`hold: {hold}`: {why}"))?;
         }
         Ok(scenario)
+    }
+
+    /// Sets what is expected of this cluster.
+    pub fn adapt_to(&mut self, plan: &Plan) {
+        if plan.nodes_with(NodeRole::LoadBalancer).count() > 1 {
+            self.expect = self.with_standby.unwrap_or(self.expect);
+        }
     }
 
     /// Records the result of a run that `took` so long. A busy host can only make results worse, so a run that is as

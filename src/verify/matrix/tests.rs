@@ -417,3 +417,23 @@ fn a_pasted_matrix_is_read_or_its_mistake_is_named() {
         assert_contains(&error, cause);
     }
 }
+
+#[test]
+fn with_two_load_balancers_the_built_in_matrix_expects_to_survive_the_loss_of_one() {
+    for (count, expected) in [(1, Grade::Returns), (2, Grade::Survives)] {
+        let plan = regent_model::fixture::planned(|spec| spec.load_balancer.count = count);
+        let mut cells = matrix(DEFAULT).unwrap().cells;
+        cells.retain(|cell| cell.target == Target::VirtualIpHolder);
+        for fault in [
+            "power-cut",
+            "kill",
+            "stop",
+            "link-down",
+            "component-stop haproxy",
+        ] {
+            let cell = cells.iter_mut().find(|cell| cell.fault == fault).unwrap();
+            cell.adapt_to(&plan);
+            assert_eq!(cell.expect, expected, "{fault}");
+        }
+    }
+}

@@ -105,7 +105,8 @@ impl Runner<'_> {
         let (events, count) = (&session.events, self.matrix.cells.len());
         let mut previous = None;
         for (done, &index) in indices.iter().enumerate() {
-            let cell = &self.matrix.cells[index];
+            let cell = &mut self.matrix.cells[index];
+            cell.adapt_to(&site.plan);
             let label = cell.label();
             events.note(format!("{} of {count}: {label}", index + 1));
             let mut scenario = cell.scenario().map_err(Refusal::InvalidCell)?;
