@@ -108,6 +108,12 @@ pub(crate) fn cluster(
             let state = host_checks::missing(error.summary(), remedy);
             vec![host_checks::finding("API", state).into()]
         });
+        // The API shows neither a variable of etcd nor an external member.
+        let unsynced = availability::members_without_fsync(&site).await;
+        if let Some(fsync) = availability::examine_fsync(&unsynced) {
+            findings.retain(|it| it.finding.subject != fsync.subject);
+            findings.push(fsync.into());
+        }
         let api = access.connect().await.ok();
         let timeouts = ObserveTimeouts::to_act(site.plan.driver);
         let mut observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;

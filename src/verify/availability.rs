@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use regent_load::{Endpoint, Outcome, certificate};
 
 pub use self::workloads::{ClusterFinding, predict};
+pub use crate::fsync::{examine_fsync, members_without_fsync};
 pub use etcd_timers::examine_etcd_timers;
 pub use failover::examine_failover;
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
@@ -22,6 +23,7 @@ use regent_infra::host_checks::{Finding, State, doubtful, finding, fine, missing
 use regent_model::certificate::end_of_der;
 use regent_model::node_time;
 
+use crate::fsync::disables_fsync;
 use crate::timers::NodeTimers;
 
 /// The cluster's state, as its API shows it.
@@ -39,6 +41,8 @@ pub struct Seen {
     pub serving: BTreeSet<String>,
     /// The etcd pods; empty with external etcd.
     pub members: Vec<PodStatus>,
+    /// The nodes whose etcd pod has the flag `--unsafe-no-fsync`.
+    pub without_fsync: Vec<String>,
     /// The addresses of etcd members that have no pod; None if etcd's log could not be read.
     pub left: Option<BTreeSet<String>>,
     /// The pods of CoreDNS.
@@ -103,14 +107,16 @@ fn located(
 /// The API does not respond, or the user may not read `kube-system`.
 pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, KubernetesError> {
     let members = starting::members(kubernetes).await?;
-    let (nodes, founded, servers, dns, api_servers, controllers) = futures::try_join!(
+    let (nodes, founded, servers, dns, api_servers, controllers, mut etcd) = futures::try_join!(
         kubernetes.nodes(),
         kubernetes.founded(),
         kubernetes.servers(),
         kubernetes.dns_pods(),
         kubernetes.flags("kube-apiserver"),
         kubernetes.flags("kube-controller-manager"),
+        kubernetes.flags("etcd"),
     )?;
+    etcd.retain(|_, flags| disables_fsync(flags.iter().map(String::as_str)));
     let nodes = located(nodes, &api_servers);
     let serves = |node: &&NodeStatus| {
         let address = node.address.as_ref();
@@ -131,6 +137,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
         balancers: Vec::new(),
         serving,
         members,
+        without_fsync: etcd.into_keys().collect(),
         left,
         dns,
         flags: one_of_each.flatten().collect(),
@@ -161,7 +168,9 @@ pub fn examine_as(cluster: &Seen, now: Timestamp, is_managed: bool) -> Vec<Findi
         ("certificates", keys::certificates(cluster, now)),
         ("uploaded keys", keys::uploaded(cluster)),
     ];
-    parts.map(|(subject, state)| finding(subject, state)).into()
+    let findings = parts.map(|(subject, state)| finding(subject, state));
+    let fsync = examine_fsync(&cluster.without_fsync);
+    findings.into_iter().chain(fsync).collect()
 }
 
 fn control_plane_nodes(cluster: &Seen) -> impl Iterator<Item = &NodeStatus> {

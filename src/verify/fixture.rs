@@ -187,6 +187,7 @@ fn run() -> RunRecord {
                 "lb1:/etc/haproxy/haproxy.cfg",
                 &"0123456789abcdef".repeat(4),
             )]),
+            etcd_without_fsync: Vec::new(),
         },
     }
 }

@@ -20,6 +20,7 @@ mod etcd;
 mod evidence;
 #[cfg(test)]
 mod fixture;
+mod fsync;
 mod host;
 mod in_cluster_probes;
 mod inject;
@@ -68,6 +69,7 @@ pub use etcd::EtcdError;
 pub use evidence::{
     Evidence, EvidenceError, FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload,
 };
+pub use fsync::risk as fsync_risk;
 pub use in_cluster_probes::{Dependency, Question};
 pub use judge::{ReasonKind, judge};
 pub use kubeconfig::KubeconfigError;

@@ -10,6 +10,7 @@ use regent_model::sha256::Sha256;
 use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::Subject;
+use super::fsync::members_without_fsync;
 
 /// The key in `versions` for the accelerator of virtual machines.
 pub(super) const ACCELERATOR: &str = "accelerator";
@@ -86,6 +87,7 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
     Subject {
         versions,
         hashes: hashes(site, images(api).await),
+        etcd_without_fsync: members_without_fsync(site).await,
     }
 }
 

@@ -7,6 +7,7 @@ use super::budget::ENDLESS;
 use super::checks;
 use super::client_go;
 use super::clock::millis;
+use super::fsync;
 use super::in_cluster_probes::every;
 use super::judge::ReasonKind;
 use super::ledger::{Ledger, WatchReport};
@@ -41,6 +42,12 @@ pub fn headline(verdict: &Verdict) -> String {
     let api = checks::text::api_prefix(verdict);
     let writes = format!("{} acknowledged {api}writes", ledger.acknowledged);
     let data = match ledger.read {
+        true if !verdict.subject.etcd_without_fsync.is_empty() => {
+            format!(
+                "{} of {writes} lost (but etcd has unsafe-no-fsync)",
+                ledger.lost
+            )
+        }
         true => format!("{} of {writes} lost", ledger.lost),
         false => format!("{writes} not checked"),
     };
@@ -106,7 +113,7 @@ pub fn brief(verdict: &Verdict) -> String {
         });
     let mut text = format!("{headline}\n\n{}", table.text());
     text.push_str(&applications(verdict, false));
-    text += &indented(unreached_timers(verdict));
+    text += &indented(limits(verdict));
     text += &indented(&verdict.reasons);
     if may_be_overloaded(verdict) {
         text.push_str(SATURATED_NOTE);
@@ -301,10 +308,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         tester.cpu_share * 100.0
     ));
     lines.extend(client_go::missing(verdict));
-    lines.extend(unreached_timers(verdict));
-    if let Some(weakness) = &verdict.fault.weakness {
-        lines.push(format!("note: {weakness}"));
-    }
+    lines.extend(limits(verdict));
     if let Some(way) = verdict.subject.versions.get(CLIENTS) {
         lines.push(format!(
             "note: the probes connected {way}, which adds to all times"
@@ -313,8 +317,15 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     lines
 }
 
-fn unreached_timers(verdict: &Verdict) -> Option<String> {
-    Some(format!("note: {}", verdict.unreached.as_ref()?))
+/// Says what the run does not show.
+fn limits(verdict: &Verdict) -> impl Iterator<Item = String> {
+    let notes = [
+        verdict.unreached.as_ref().map(ToString::to_string),
+        verdict.fault.weakness.clone(),
+        fsync::risk(&verdict.subject.etcd_without_fsync),
+    ];
+    let notes = notes.into_iter().flatten();
+    notes.map(|note| format!("note: {note}"))
 }
 
 /// Describes the result of the command that ran during the fault; None without one.

@@ -39,6 +39,7 @@ fn good() -> Seen {
         balancers: vec!["lb1".to_owned(), "lb2".to_owned()],
         serving: masters.map(str::to_owned).into(),
         members: masters.map(|on| pod("etcd", on)).into(),
+        without_fsync: Vec::new(),
         left: Some(BTreeSet::new()),
         dns: vec![pod("coredns", "m1"), pod("coredns", "w1")],
         flags: vec![
@@ -87,6 +88,13 @@ fn a_single_load_balancer_is_a_finding() {
         cluster.balancers.truncate(1);
     });
     assert_eq!(wrong(|cluster| cluster.balancers.clear()), []);
+}
+
+#[test]
+fn an_etcd_that_does_not_sync_is_a_finding() {
+    finds("etcd fsync", "`unsafe-no-fsync` on m2", |cluster| {
+        cluster.without_fsync.push("m2".to_owned());
+    });
 }
 
 #[test]

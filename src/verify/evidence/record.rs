@@ -337,6 +337,9 @@ pub struct Subject {
     pub versions: BTreeMap<String, String>,
     /// SHA-256 of every file that regent generated, by `NODE:PATH`, and the store path of what the nodes boot.
     pub hashes: BTreeMap<String, String>,
+    /// The nodes whose etcd acknowledges writes without syncing them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub etcd_without_fsync: Vec<NodeName>,
 }
 
 #[cfg(test)]

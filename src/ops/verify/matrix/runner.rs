@@ -161,6 +161,11 @@ impl Runner<'_> {
         let run = run::healing_on_interrupt(session, site, &scenario, during, out).await?;
         let (cell, verdict) = (&mut self.matrix.cells[index], &run.verdict);
         cell.note(verdict, begun.elapsed());
+        if previous.is_none()
+            && let Some(risk) = verify::fsync_risk(&verdict.subject.etcd_without_fsync)
+        {
+            session.events.warn(risk);
+        }
         *previous = Some(PreviousRun {
             label: cell.label(),
             rate_hz: (verdict.verdict != Ruling::Void).then_some(verdict.load.rate_hz),
