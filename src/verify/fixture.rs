@@ -235,6 +235,7 @@ fn samples() -> Vec<Sample> {
                 outcome,
                 // The requests that hang go to m2.
                 server: Some([1, 2, 0][turn as usize % 3]),
+                resent: false,
             });
         }
     }

@@ -361,6 +361,7 @@ pub fn watch_samples(history: &History, ended: Moment) -> Vec<Sample> {
                 end: arrival.unwrap_or(ended).max(write.end),
                 outcome: arrival.map_or(Outcome::Closed, |_| Outcome::Good),
                 server: None,
+                resent: false,
             }
         })
         .collect()

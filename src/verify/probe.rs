@@ -292,6 +292,24 @@ mod tests {
         );
     }
 
+    #[test]
+    fn resent_requests_are_counted_and_printed() {
+        let resend = |evidence: &mut Evidence| {
+            let period = HEAL..HEAL.after(Duration::from_secs(5));
+            let reads = requests(evidence, Probe::Read, period).take(3);
+            reads.for_each(|read| read.resent = true);
+        };
+        let verdict = crate::judge(&changed(resend));
+        assert_eq!(verdict.probes[&Probe::Read].resent, 3);
+        for text in [
+            summary::went_through(&probed(resend, 5000)),
+            summary::brief(&verdict),
+            summary::summary(&verdict),
+        ] {
+            assert!(text.contains("shutting down: reads 3;"), "{text}");
+        }
+    }
+
     /// Every other read fails for ten seconds, so no gap between good reads is long.
     #[test]
     fn an_outage_has_the_same_length_in_text_and_json() {

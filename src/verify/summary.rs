@@ -212,7 +212,8 @@ pub fn went_through(probed: &Probed) -> String {
     if let Some(workloads) = &probed.workloads {
         text.push_str(&workloads.section(false, "the JSON output"));
     }
-    text + &indented(data_facts(&probed.ledger, &probed.watch, &probed.registers))
+    text += &indented(data_facts(&probed.ledger, &probed.watch, &probed.registers));
+    text + &indented(resent(&probed.probes).map(|note| format!("note: {note}")))
 }
 
 /// The words that follow the number of indeterminate writes: how many of them are `stored`, and what is `lost`.
@@ -323,9 +324,20 @@ fn limits(verdict: &Verdict) -> impl Iterator<Item = String> {
         verdict.unreached.as_ref().map(ToString::to_string),
         verdict.fault.weakness.clone(),
         fsync::risk(&verdict.subject.etcd_without_fsync),
+        resent(&verdict.probes),
     ];
     let notes = notes.into_iter().flatten();
     notes.map(|note| format!("note: {note}"))
+}
+
+/// Counts the requests that were sent twice. None if there were none.
+fn resent(probes: &BTreeMap<Probe, ProbeReport>) -> Option<String> {
+    let affected = probes.iter().filter(|(_, report)| report.resent > 0);
+    let counts = affected.map(|(probe, report)| format!("{} {}", probe.title(), report.resent));
+    let counts = Vec::from_iter(counts).join(", ");
+    (!counts.is_empty()).then(|| {
+        format!("requests resent because an API server was shutting down: {counts}; a client that never resends would have seen them fail")
+    })
 }
 
 /// Describes the result of the command that ran during the fault; None without one.

@@ -193,6 +193,9 @@ pub struct ProbeReport {
     pub failed: u64,
     /// The number of requests that succeeded after more than a second.
     pub slow: u64,
+    /// The number of requests that an API server declined during its shutdown, and that were sent again.
+    #[serde(default)]
+    pub resent: u64,
     /// From the first bad sample after the fault to the first good one after the last bad one, until healing.
     pub outage_ms: f64,
     /// The interval between samples at the outage's edges. None for the watch, which follows the writes.

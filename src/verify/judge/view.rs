@@ -137,6 +137,7 @@ impl<'a> View<'a> {
             samples: self.samples.len() as u64,
             failed: failures.values().sum(),
             slow: self.samples.iter().filter(|sample| sample.slow()).count() as u64,
+            resent: self.samples.iter().filter(|sample| sample.resent).count() as u64,
             outage_ms: millis(self.outage()),
             // The watch's samples follow the writes; it has no schedule of its own.
             resolution_ms: resolution(self.samples, self.fault)

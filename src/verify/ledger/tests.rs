@@ -189,6 +189,7 @@ fn a_read_that_misses_an_acknowledged_write_is_stale() {
         end: Moment(1),
         outcome: Outcome::Status(404),
         server: None,
+        resent: false,
     };
     let found = ledger(&history(vec![], &[], &[]), &[sample]);
     assert_eq!(found.stale_reads, 1);

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::connection::{Answer, Connection, request};
 use crate::endpoint::Endpoint;
-use crate::pool::{Pool, Shown, on_new_connection};
+use crate::pool::{Pool, Trace, on_new_connection};
 use crate::sample::Outcome;
 
 /// The state of the clients, owned by the probes' thread.
@@ -93,17 +93,17 @@ impl Clients {
     }
 
     /// Sends `GET /readyz` on a new connection, with a full handshake.
-    pub(crate) async fn new_connection(&self, shown: &Shown) -> Outcome {
+    pub(crate) async fn new_connection(&self, trace: &Trace) -> Outcome {
         let ready = || request(Method::GET, "/readyz", Vec::new());
-        verdict(on_new_connection(&self.endpoint, ready, shown).await, 200)
+        verdict(on_new_connection(&self.endpoint, ready, trace).await, 200)
     }
 
     /// Checks readiness on a persistent connection. The pool rotates its connections to keep samples independent: on a
     /// single connection each request would wait for all earlier ones, and one slow response would spoil a second of
     /// samples.
-    pub(crate) async fn reused_connection(&self, shown: &Shown) -> Outcome {
+    pub(crate) async fn reused_connection(&self, trace: &Trace) -> Outcome {
         let ready = || request(Method::GET, "/readyz", Vec::new());
-        match self.reused.ask(&self.endpoint, ready, shown).await {
+        match self.reused.ask(&self.endpoint, ready, trace).await {
             // A server that is shutting down fails this check to turn load balancers away, but still serves.
             Ok(answer) if answer.failed_checks() == ["shutdown"] => Outcome::Good,
             answer => verdict(answer, 200),
@@ -112,10 +112,10 @@ impl Clients {
 
     /// Reads the newest acknowledged write. The request has no resource version, so the API server does a linearizable
     /// read from etcd.
-    pub(crate) async fn read(&self, shown: &Shown) -> Outcome {
+    pub(crate) async fn read(&self, trace: &Trace) -> Outcome {
         let path = format!("{}/{}", self.collection, self.newest.borrow());
         let read = || request(Method::GET, &path, Vec::new());
-        let answer = self.readers.ask(&self.endpoint, read, shown).await;
+        let answer = self.readers.ask(&self.endpoint, read, trace).await;
         verdict(answer, 200)
     }
 
@@ -124,7 +124,7 @@ impl Clients {
         &self,
         name: &str,
         content: &str,
-        shown: &Shown,
+        trace: &Trace,
     ) -> (Outcome, Option<u64>) {
         let body = serde_json::json!({
             "apiVersion": "v1",
@@ -134,7 +134,7 @@ impl Clients {
         });
         let body = self.endpoint.labelled(body).to_string().into_bytes();
         let write = || request(Method::POST, &self.collection, body.clone());
-        let answer = self.writers.ask(&self.endpoint, write, shown).await;
+        let answer = self.writers.ask(&self.endpoint, write, trace).await;
         let version = answer.as_ref().ok().and_then(|answer| {
             serde_json::from_slice::<Object>(&answer.body)
                 .ok()?

@@ -20,9 +20,14 @@ pub(crate) const FOR_EACH: usize = 4 * KEPT + 1;
 /// thus has connections to whichever server the fault hits.
 const KEPT: usize = 2;
 
-/// The certificate of the API server that handles a request. It is set before the response arrives, so that unanswered
-/// requests can be attributed too.
-pub(crate) type Shown = Cell<Option<CertificateDer<'static>>>;
+/// What is known of a request before its response arrives, so that it is also known of one that times out.
+#[derive(Default)]
+pub(crate) struct Trace {
+    /// The certificate of the API server that handles it.
+    pub(crate) certificate: Cell<Option<CertificateDer<'static>>>,
+    /// Whether it was sent a second time.
+    pub(crate) resent: Cell<bool>,
+}
 
 /// A round-robin pool of connections: the one that has been idle longest goes next. A hanging request blocks only its
 /// own connection.
@@ -53,7 +58,7 @@ impl Pool {
         endpoint: &Endpoint,
         request: impl Fn() -> Request<Full<Bytes>>,
     ) -> Result<Answer, Outcome> {
-        self.take_turn(endpoint, request, &Shown::default())
+        self.take_turn(endpoint, request, &Trace::default())
             .await
             .map_err(Failure::outcome)
     }
@@ -64,12 +69,13 @@ impl Pool {
         &self,
         endpoint: &Endpoint,
         request: impl Fn() -> Request<Full<Bytes>>,
-        shown: &Shown,
+        trace: &Trace,
     ) -> Result<Answer, Outcome> {
-        match self.take_turn(endpoint, &request, shown).await {
+        match self.take_turn(endpoint, &request, trace).await {
             Err(Failure::Declined(outcome, delay)) => {
                 node_time::sleep(delay).await;
-                let again = on_new_connection(endpoint, &request, shown).await;
+                trace.resent.set(true);
+                let again = on_new_connection(endpoint, &request, trace).await;
                 // The first write may have taken effect, so a failure of the second is no rejection.
                 let is_read = request().method() == Method::GET;
                 again
@@ -85,16 +91,16 @@ impl Pool {
         &self,
         endpoint: &Endpoint,
         request: impl Fn() -> Request<Full<Bytes>>,
-        shown: &Shown,
+        trace: &Trace,
     ) -> Result<Answer, Failure> {
         let Some(kept) = self.idle.borrow_mut().pop_front() else {
-            return exchange(endpoint, None, request, shown).await.0;
+            return exchange(endpoint, None, request, trace).await.0;
         };
         let mut turn = Turn {
             pool: self,
             left: None,
         };
-        let (answer, left) = exchange(endpoint, kept, request, shown).await;
+        let (answer, left) = exchange(endpoint, kept, request, trace).await;
         turn.left = left;
         answer
     }
@@ -116,9 +122,9 @@ impl Drop for Turn<'_> {
 pub(crate) async fn on_new_connection(
     endpoint: &Endpoint,
     request: impl Fn() -> Request<Full<Bytes>>,
-    shown: &Shown,
+    trace: &Trace,
 ) -> Result<Answer, Outcome> {
-    let (answer, _) = exchange(endpoint, None, request, shown).await;
+    let (answer, _) = exchange(endpoint, None, request, trace).await;
     answer.map_err(Failure::outcome)
 }
 
@@ -128,13 +134,13 @@ async fn exchange(
     endpoint: &Endpoint,
     kept: Option<Connection>,
     request: impl Fn() -> Request<Full<Bytes>>,
-    shown: &Shown,
+    trace: &Trace,
 ) -> (Result<Answer, Failure>, Option<Connection>) {
     if let Some(mut connection) = kept.filter(Connection::alive) {
-        shown.set(connection.certificate.clone());
+        trace.certificate.set(connection.certificate.clone());
         match connection.offer(request()).await {
             Ok(answer) => return (Ok(answer), Some(connection)),
-            Err(Failure::Unsent) => shown.set(None),
+            Err(Failure::Unsent) => trace.certificate.set(None),
             Err(failure) => return (Err(failure), None),
         }
     }
@@ -142,7 +148,7 @@ async fn exchange(
         Ok(connection) => connection,
         Err(outcome) => return (Err(Failure::Outcome(outcome)), None),
     };
-    shown.set(connection.certificate.clone());
+    trace.certificate.set(connection.certificate.clone());
     match connection.exchange(request()).await {
         Ok(answer) => (Ok(answer), Some(connection)),
         // The load balancer must not lead new connections to a server that is shutting down.

@@ -140,6 +140,9 @@ pub struct Sample {
     /// if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<usize>,
+    /// Whether an API server that was shutting down declined the request, so that it was sent again (ADR 57).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resent: bool,
 }
 
 impl Sample {

@@ -23,7 +23,7 @@ use crate::history::fate;
 use crate::history::{Covered, History, Write};
 use crate::kinds::Clients;
 use crate::node_time;
-use crate::pool::{FOR_EACH, Pool, Shown};
+use crate::pool::{FOR_EACH, Pool, Trace};
 use crate::priority::{cpu_time, go_first};
 use crate::rate::Load;
 use crate::register::Registers;
@@ -360,21 +360,22 @@ impl Shared {
     async fn sample(self: Rc<Self>, probe: Probe, scheduled: Moment, is_extra: bool) {
         let start = self.clock.now();
         self.burst.sent(scheduled);
-        let (clients, shown) = (&self.clients, Shown::default());
+        let (clients, trace) = (&self.clients, Trace::default());
         let outcome = match probe {
-            Probe::NewConnection => self.bounded(clients.new_connection(&shown)).await,
-            Probe::ReusedConnection => self.bounded(clients.reused_connection(&shown)).await,
-            Probe::Read => self.bounded(clients.read(&shown)).await,
-            Probe::Write | Probe::Watch => self.write(start, &shown).await,
+            Probe::NewConnection => self.bounded(clients.new_connection(&trace)).await,
+            Probe::ReusedConnection => self.bounded(clients.reused_connection(&trace)).await,
+            Probe::Read => self.bounded(clients.read(&trace)).await,
+            Probe::Write | Probe::Watch => self.write(start, &trace).await,
         };
-        let shown = shown.take();
+        let certificate = trace.certificate.take();
         let sample = Sample {
             probe,
             scheduled,
             start,
             end: self.clock.now(),
             outcome,
-            server: shown.and_then(|shown| self.known.get(&shown).copied()),
+            server: certificate.and_then(|it| self.known.get(&it).copied()),
+            resent: trace.resent.get(),
         };
         let counts = SCHEDULED.into_iter().zip(&self.counts.0);
         for (_, (good, bad)) in counts.filter(|(scheduled, _)| *scheduled == probe) {
@@ -388,12 +389,12 @@ impl Shared {
         samples.borrow_mut().push(sample);
     }
 
-    async fn write(&self, start: Moment, shown: &Shown) -> Outcome {
+    async fn write(&self, start: Moment, trace: &Trace) -> Outcome {
         let turn = self.writes_started.get();
         self.writes_started.set(turn.saturating_add(1));
         let name = format!("w-{turn:06}");
         let content = format!("{} {turn}", self.clients.run);
-        let write = self.clients.write(&name, &content, shown);
+        let write = self.clients.write(&name, &content, trace);
         let (outcome, version) = node_time::timeout(self.load.timeout(), write)
             .await
             .unwrap_or((Outcome::Timeout, None));

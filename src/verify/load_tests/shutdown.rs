@@ -28,6 +28,17 @@ async fn a_request_that_crosses_an_orderly_close_is_sent_again() {
 }
 
 #[tokio::test]
+async fn a_sample_says_whether_its_request_was_sent_again() {
+    for (mode, resends) in [
+        (Mode::HangsUp { stores: false }, true),
+        (Mode::TakesOver, false),
+    ] {
+        let stored = serde_json::to_string(&record(mode).await.samples).unwrap();
+        assert_eq!(stored.contains(r#""resent":true"#), resends);
+    }
+}
+
+#[tokio::test]
 async fn a_write_that_took_effect_without_a_response_has_failed() {
     let recording = record(Mode::HangsUp { stores: true }).await;
     assert!(outcomes(&recording, Probe::Write).contains(&Outcome::Closed));

@@ -11,6 +11,7 @@ fn sample(start_ms: u64, took_ms: u64, outcome: Outcome) -> Sample {
         end: Moment((start_ms + took_ms) * 1000),
         outcome,
         server: None,
+        resent: false,
     }
 }
 

@@ -111,6 +111,7 @@ fn inside(evidence: &Evidence, of: Dependency) -> Lane {
             other => other.parse().unwrap_or(Outcome::Body),
         },
         server: None,
+        resent: false,
     });
     Lane {
         label: format!("from pods: {of}"),

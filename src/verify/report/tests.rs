@@ -177,6 +177,7 @@ fn a_page_stays_small_however_long_an_outage_is() {
             end: start.after(Duration::from_secs(10)),
             outcome: Outcome::Timeout,
             server: Some(1),
+            resent: false,
         }
     });
     let verdict = judge(&evidence);

@@ -24,6 +24,7 @@ fn run(outage_ms: u64, burst_ms: u64) -> Evidence {
                 false => Outcome::Good,
             },
             server: None,
+            resent: false,
         };
         if at % 200_000 == 160_000 {
             run.samples.push(sample);

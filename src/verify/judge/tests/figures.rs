@@ -58,6 +58,7 @@ fn what_a_probe_saw() {
         end: ms(start + took),
         outcome,
         server: None,
+        resent: false,
     };
     let samples = [
         sample(8000, 10, Outcome::Good),
@@ -85,6 +86,7 @@ fn what_a_probe_saw() {
         samples: 7,
         failed: 2,
         slow: 1,
+        resent: 0,
         outage_ms: 1030.0,
         recovered: true,
         cleared_ms: 2500.0,

@@ -29,6 +29,7 @@ fn begun(scheduled: u64, start: u64) -> Sample {
         end: Moment(start + 5000),
         outcome: Outcome::Good,
         server: None,
+        resent: false,
     }
 }
 
