@@ -3,10 +3,10 @@
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::{
     access, addons, application, backup, bare_labs, basics, busy_host, checks, ci_examples,
-    commands, egress, etcd, external_etcd, failover, failpoints, first_half_hour, first_verdict,
-    health, image_cache, import, keys, lifecycle, load, load_balancers, matrix, migration, mounts,
-    operations, peer, platform, quorum, recovery, released, safety, settings, simulated_host,
-    stop_and_start, tuning, versions, virtual_machines, workload_impact,
+    commands, egress, etcd, evidence, external_etcd, failover, failpoints, first_half_hour,
+    first_verdict, health, image_cache, import, keys, lifecycle, load, load_balancers, matrix,
+    migration, mounts, operations, peer, platform, quorum, recovery, released, safety, settings,
+    simulated_host, stop_and_start, tuning, versions, virtual_machines, workload_impact,
 };
 
 /// Journeys that need a verdict's budgets to hold.
@@ -129,6 +129,10 @@ pub fn recovery() -> Vec<Journey> {
             Long(commands::a_proxy_is_only_for_downloads),
             Long(commands::a_node_is_created_under_umask_077),
             Long(commands::kubectl_needs_a_kubeconfig),
+            Long(evidence::no_planted_secret_is_in_the_evidence_or_the_archive),
+            Long(evidence::a_budget_applies_without_up),
+            Long(evidence::a_cell_that_cannot_run_fails_its_shard),
+            Long(evidence::an_outage_fails_a_probe_without_a_budget),
             Long(commands::manifests_are_added_in_any_order),
             Long(settings::labels_and_names_reach_a_running_cluster),
             Long(external_etcd::the_user_says_which_of_two_clusters),

@@ -13,6 +13,7 @@ pub mod ci_examples;
 pub mod commands;
 pub mod egress;
 pub mod etcd;
+pub mod evidence;
 pub mod external_etcd;
 pub mod failover;
 pub mod failpoints;
