@@ -24,7 +24,7 @@ pub struct NodeTimers {
 
 /// The timers that had not run out when a fault ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
-#[display("the fault ended before {}; `--hold {hold_s}` outlasts that", timers.join(", and before "))]
+#[display("the hold ended before {}; `--hold {hold_s}` outlasts that", timers.join(", and before "))]
 pub struct UnreachedTimers {
     /// What each would have done, and after what time.
     pub timers: Vec<String>,
@@ -121,7 +121,7 @@ mod tests {
             let events = &mut evidence.events;
             events.retain(|event| !matches!(event.what, Occurrence::Node { .. }));
         });
-        let note = "note: the fault ended before the node would be NotReady (50 s), and before its pods would be \
+        let note = "note: the hold ended before the node would be NotReady (50 s), and before its pods would be \
                     evicted (350 s); `--hold 375` outlasts that";
         assert_contains(&brief(&stock), note);
         assert_contains(&summary(&stock), note);
