@@ -83,6 +83,8 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     let mut lost = BTreeSet::new();
     // What follows a node's own stop, such as its next start, belongs to that failure.
     let mut stopped = BTreeSet::new();
+    // libvirt may report the end of a container twice.
+    let mut reported = BTreeSet::new();
     for event in before_any_command(evidence) {
         let (at, held) = (Offset(event.at.millis_from(fault)), hold.contains(event.at));
         match &event.what {
@@ -104,7 +106,8 @@ pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
                 // The event after a `shutdown` says who caused it.
                 let is_foreign =
                     change == DESTROYED || !(stopped.contains(node) || change == "shutdown");
-                if !own && is_foreign && load.contains(event.at) {
+                if !own && is_foreign && load.contains(event.at) && reported.insert((node, change))
+                {
                     let (node, change) = (node.clone(), change.clone());
                     reasons.push(Void::OtherNodeChanged { node, change, at });
                 }

@@ -96,6 +96,7 @@ fn a_run_that_somebody_spoilt_still_lists_what_it_missed() {
     for first in [
         domain("m3", "shutdown", true),
         domain("m3", "stopped", false),
+        domain("m3", "destroyed", false),
     ] {
         let verdict = sabotaged(|evidence| {
             saw(evidence, 11, first);
@@ -103,7 +104,9 @@ fn a_run_that_somebody_spoilt_still_lists_what_it_missed() {
             outage_until_the_revert(evidence);
         });
         assert_ruling(&verdict, Ruling::Void, "outage of reads");
-        assert!(!verdict.reasons.concat().contains("by itself"));
+        let reasons = verdict.reasons.concat();
+        assert!(!reasons.contains("by itself"));
+        assert_eq!(reasons.matches("m3 destroyed").count(), 1);
     }
 }
 
