@@ -220,7 +220,8 @@ pub trait Regent {
 
     /// If there is a cluster, requires that it is healthy and that `kubectl logs` works on every node with a DNS pod.
     fn works_if_it_exists(&self) -> Result {
-        if !self.output("kubeconfig --path")?.status.success() {
+        let is_absent = |status| printed(&status).contains("no lab or cluster");
+        if !self.file().exists() || is_absent(self.output("status")?) {
             return Ok(());
         }
         self.is_healthy()?;
