@@ -115,7 +115,24 @@ fn recover_without_answers(facts: &Facts<'_>, next: &mut Next, holders: &[&NodeP
         let gone = run.lost.iter().map(NodeName::as_str);
         lost.extend(gone.filter(|name| order(facts, name) == usize::MAX));
     }
+    if lost.is_empty() && !run.backup && is_sound(facts, kept) && has_crashed(facts, kept) {
+        // The only member gives up its write-ahead log, and continues from its database.
+        let (node, findings) = (&kept.name, &describe_disks(facts, holders));
+        return match run.gives_up(node) {
+            true => next.actions.push(Action::Revive(node.clone())),
+            false => next.refuse(RefusalKind::OnlyMemberCrashed {
+                name: node,
+                findings,
+            }),
+        };
+    }
     continue_without(facts, next, holders, &lost, QuorumLoss::NoAnswer);
+}
+
+/// Whether regent has seen a node's member exit over its data.
+fn has_crashed(facts: &Facts<'_>, node: &NodePlan) -> bool {
+    let disk = facts.observed.etcd.disks.get(&node.name);
+    disk.is_some_and(|disk| disk.crash.is_some())
 }
 
 /// The best survivor that the user has not given up. Failing that, a sound one that the user should keep after all.
@@ -321,8 +338,8 @@ fn survivor<'a>(
         .collect();
     // On a tie, the first node wins.
     let most = joined.into_iter().rev();
-    most.max_by_key(|NodePlan { name, .. }| {
-        let starts = etcd.disks.get(name).is_none_or(|disk| disk.crash.is_none());
+    most.max_by_key(|node| {
+        let (name, starts) = (&node.name, !has_crashed(facts, node));
         (etcd.revision_of(name), etcd.progress(name), starts)
     })
 }

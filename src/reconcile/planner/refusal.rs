@@ -172,6 +172,10 @@ pub(super) enum RefusalKind<'a> {
         findings: &'a str,
         restore: Option<&'a str>,
     },
+    OnlyMemberCrashed {
+        name: &'a NodeName,
+        findings: &'a str,
+    },
     DatabaseUnchecked {
         findings: &'a str,
     },

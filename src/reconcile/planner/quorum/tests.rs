@@ -131,6 +131,20 @@ fn the_newest_sound_database_is_advised_and_the_user_may_choose_another() {
     assert_eq!(actions(&plan, &observed), ["set aside m1", "set aside m2"]);
 }
 
+#[test]
+fn the_only_member_continues_from_its_database_if_its_log_is_damaged() {
+    let plan = planned(1, 0);
+    let mut observed = after_power_loss(&plan, [Sound(9), torn(), torn()]);
+    observed.run.lost.insert(name("m1"));
+    // It may only be slow.
+    assert_refused(&plan, &observed, "none of its members answers");
+    let disk = observed.etcd.disks.get_mut(&name("m1")).unwrap();
+    disk.crash = Some("walpb: crc mismatch".to_owned());
+    assert_eq!(actions(&plan, &observed), ["revive etcd m1"]);
+    observed.run.lost.clear();
+    assert_refused(&plan, &observed, "`regent restore --accept-data-loss m1`");
+}
+
 /// m1 was cut off from the others before they crashed.
 #[test]
 fn a_silent_member_with_newer_data_is_preferred_to_one_that_answers() {

@@ -98,6 +98,9 @@ impl RefusalKind<'_> {
             Self::AllDatabasesDamaged { findings, .. } => {
                 format!("etcd has no quorum, and no member has a sound database{findings}")
             }
+            Self::OnlyMemberCrashed { findings, .. } => {
+                format!("etcd's only member cannot start{findings}")
+            }
             Self::DatabaseUnchecked { findings } => {
                 format!("etcd has no quorum, and regent cannot tell which member to keep{findings}")
             }
@@ -264,6 +267,10 @@ impl RefusalKind<'_> {
                  restore`"
                     .to_owned()
             }
+            Self::OnlyMemberCrashed { name, .. } => format!(
+                "nothing was removed; to continue from that database, and lose the writes that are \
+                 only in its write-ahead log, run `regent restore --accept-data-loss {name}`"
+            ),
             Self::DatabaseUnchecked { .. } => {
                 "nothing was removed; fix what keeps regent from checking, then run `regent \
                  restore`; to give up data unchecked, name its node with `--accept-data-loss`"
