@@ -3,7 +3,7 @@
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{
     aged, any_cluster, balancer, containers, conversion, defects, endpoint, existing, faults,
-    hardened, host_nodes, layout, lifetime, logins, peers, unlike, upgrade, without_root,
+    hardened, host_nodes, joins, layout, lifetime, logins, peers, unlike, upgrade, without_root,
 };
 use crate::scenarios::released;
 
@@ -139,7 +139,7 @@ pub fn new_clusters() -> Vec<Journey> {
             Long(lifetime::adopt_takes_host_nodes_back),
             Long(lifetime::plain_kubeadm_resets_host_nodes),
         },
-        journey! { "host-nodes", 2 minutes, Sequential,
+        journey! { "host-nodes", 5 minutes, Sequential,
             Fixture(host_nodes::three_servers_belong_to_a_company),
             Long(host_nodes::a_busy_containerd_is_refused),
             Long(host_nodes::host_nodes_become_a_cluster),
@@ -150,6 +150,8 @@ pub fn new_clusters() -> Vec<Journey> {
             Long(host_nodes::the_endpoint_leaves_a_stopped_haproxy),
             Long(host_nodes::down_keeps_only_the_backups),
             Release(host_nodes::a_named_endpoint_follows_dns),
+            Long(joins::plain_kubeadm_joins_a_master_after_one_up),
+            Long(joins::a_master_joins_after_adopting_again),
         },
         journey! { "installation", 2 minutes, Sequential,
             Fixture(host_nodes::one_server_is_described),

@@ -11,6 +11,7 @@ pub mod existing;
 pub mod faults;
 pub mod hardened;
 pub mod host_nodes;
+pub mod joins;
 pub mod layout;
 pub mod lifetime;
 pub mod logins;

@@ -37,6 +37,12 @@ pub const SECRETS_FLAG: &str = "encryption-provider-config";
 /// The API server flag that reloads the encryption configuration when it changes.
 pub const RELOAD_FLAG: &str = "encryption-provider-config-automatic-reload";
 
+/// A spelling of the API server's `bind-address` that kubeadm does not recognise, for a value that is a variable.
+///
+/// From 1.37, kubeadm's preflight listens on the literal value of `bind-address`, and reports any failure as a port in
+/// use. Kubernetes' components read `_` in a flag's name as `-`.
+pub const BIND_ADDRESS_ALIAS: &str = "bind_address";
+
 impl ExtraArgs {
     /// Returns the path of an encryption configuration that the user manages.
     pub fn own_key(&self) -> Option<&str> {
@@ -104,7 +110,16 @@ pub fn is_settled(component: &str, flag: &str) -> bool {
 /// Splits `--name=value` from a component's command line. A bare `--name` is `true`, and any other word is no flag.
 pub fn parse_flag(word: &str) -> Option<(&str, &str)> {
     let flag = word.strip_prefix("--")?;
-    Some(flag.split_once('=').unwrap_or((flag, "true")))
+    let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+    Some((canonical_flag(name), value))
+}
+
+/// Returns a flag's documented name, which differs for [`BIND_ADDRESS_ALIAS`].
+pub fn canonical_flag(name: &str) -> &str {
+    match name {
+        BIND_ADDRESS_ALIAS => "bind-address",
+        _ => name,
+    }
 }
 
 /// Whether `cluster.yaml` accepts this flag of the component with this key.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use regent_model::config::parse_flag;
+use regent_model::config::{canonical_flag, parse_flag};
 use serde_json::{Value, json};
 
 use super::facts::{entries, items, text};
@@ -149,7 +149,7 @@ pub(super) fn configured_flags(section: &Value) -> Vec<(String, String)> {
     let listed = items(flags).iter();
     let listed = listed.map(|flag| (text(&flag["name"]), text(&flag["value"])));
     let all = listed.chain(entries(flags).map(|(name, value)| (name, text(value))));
-    all.map(|(name, value)| (name.into(), value.into()))
+    all.map(|(name, value)| (canonical_flag(name).into(), value.into()))
         .collect()
 }
 
@@ -260,9 +260,9 @@ pub(super) mod tests {
             ("--a=1", "--a=1 --changing=1", "--a=1"),
             ("--name=new", "--force-new-cluster --name=old", "--name=new"),
             (
-                "--bind-address=$(NODE_ADDRESS)",
+                "--bind_address=$(NODE_ADDRESS)",
                 "--bind-address=0.0.0.0",
-                "--bind-address=$(NODE_ADDRESS)",
+                "--bind_address=$(NODE_ADDRESS)",
             ),
         ] {
             let result = merged(&pod("etcd", rendered), &pod("etcd", peers), true);

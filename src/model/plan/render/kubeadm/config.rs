@@ -11,7 +11,7 @@ use super::document::*;
 use super::volumes::volumes;
 use super::{CertificateKey, InitSecrets, JoinSecrets};
 use crate::config::yaml;
-use crate::config::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint};
+use crate::config::{BIND_ADDRESS_ALIAS, Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint};
 use crate::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole, PATCHES, Plan};
 
 /// Renders the file for `kubeadm init` on `node`. Later phases such as `upload-certs` need it too, or they would look
@@ -354,7 +354,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
     if plan.control_plane_balances() {
         // haproxy listens on the virtual IP at the same port. With `--permit-port-sharing` the API server could bind it
         // too, but clients that haproxy drops would then connect directly, and hang after the address moves.
-        api_server.push(Arg::new("bind-address", "$(NODE_ADDRESS)"));
+        api_server.push(Arg::new(BIND_ADDRESS_ALIAS, "$(NODE_ADDRESS)"));
         extra_envs.push(NODE_ADDRESS);
     }
     if !plan.secrets().is_none() {
