@@ -16,7 +16,9 @@ use regent_model::event::{Events, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
 use regent_model::wait;
-use regent_store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
+use regent_store::image::{
+    EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath, references,
+};
 use tokio::sync::Mutex;
 
 use crate::actions::in_place::{cluster_images, merge, static_pods};
@@ -54,7 +56,7 @@ pub fn build_image(
     };
     let now = record.plan.as_ref().map(|now| now.kubernetes);
     let older = now.filter(|now| *now < wanted.kubernetes);
-    if older.is_some_and(|now| EtcdVersion::of(now).is_none_or(|etcd| etcd < minimum)) {
+    if older.is_some_and(|now| UpgradePath::may_need_patch(now, minimum)) {
         return build();
     }
     // The nodes of an external etcd keep the image of an earlier Kubernetes version until they are recreated.
@@ -145,8 +147,7 @@ async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<()
     let etcd = observe_etcd(site, &[]).await;
     let mut peers = releases(&etcd);
     peers.retain(|(name, _)| name != node);
-    let Some(pending) = decide(&peers, target, |_, _| false).map_err(ReconcileError::Refused)?
-    else {
+    let Some(pending) = decide(&peers, target, |_| false).map_err(ReconcileError::Refused)? else {
         return Ok(());
     };
     if may_defer && !etcd.silent().is_empty() {
@@ -210,24 +211,37 @@ async fn pending_for_upgrade(
         return Ok(None);
     };
     let members = releases(&observe_etcd(site, &[]).await);
-    let (in_place, deployed) = (
-        upgrade::is_in_place(wanted, now.kubernetes),
-        EtcdVersion::of(now.kubernetes),
-    );
+    let in_place = upgrade::is_in_place(wanted, now.kubernetes);
     // Such an upgrade keeps an etcd image that the cluster's owner has pinned.
     let keeps_pins = in_place && upgrade::keeps_edits(wanted);
-    let is_pinned = |name: &NodeName, release: EtcdVersion| {
-        let role = now.node(name).map(|node| node.role);
-        keeps_pins
-            && role == Some(NodeRole::ControlPlane)
-            && Some(release) != deployed
-            && PatchImage::all().all(|image| image.0 != release)
-    };
-    let decided = decide(&members, target, is_pinned);
+    let mut pinned = Vec::new();
+    let answers = |node: &&NodePlan| members.iter().any(|(name, _)| *name == node.name);
+    for node in now.control_plane().filter(|_| keeps_pins).filter(answers) {
+        if has_pinned_etcd(site, node, now, wanted).await? {
+            pinned.push(&node.name);
+        }
+    }
+    let decided = decide(&members, target, |name| pinned.contains(&name));
     if (!in_place || keeps_pins) && decided != Ok(None) && joins_with_pinned_etcd(site).await? {
         return Ok(None);
     }
     decided.map_err(ReconcileError::Refused)
+}
+
+/// Whether a node's manifest has an etcd image that the upgrade from `now` to `wanted` keeps.
+async fn has_pinned_etcd(
+    site: &Site,
+    node: &NodePlan,
+    now: &Plan,
+    wanted: &Plan,
+) -> Result<bool, ReconcileError> {
+    let (_, pod) = static_pods::read(site, node, MANIFEST).await?;
+    let [before, after] = [now, wanted].map(|plan| {
+        let images = references(plan.kubernetes).unwrap_or_default();
+        images.into_iter().find(|name| name.contains("/etcd:"))
+    });
+    let (own, after) = (merge::image(&pod), after.unwrap_or_default());
+    Ok(merge::is_pinned_etcd(own, before.as_deref(), &after))
 }
 
 /// Whether kubeadm's configuration pins etcd's image, so that neither a new node nor a merged manifest upgrades etcd.
@@ -241,18 +255,18 @@ async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
 fn decide(
     members: &[(NodeName, EtcdVersion)],
     target: EtcdVersion,
-    is_pinned: impl Fn(&NodeName, EtcdVersion) -> bool,
+    is_pinned: impl Fn(&NodeName) -> bool,
 ) -> Result<Option<Pending>, Vec<Refusal>> {
     let Some(UpgradePath { minimum, via }) = UpgradePath::to(target) else {
         return Ok(None);
     };
     // No member changes its version then.
-    if members.iter().all(|(name, own)| is_pinned(name, *own)) {
+    if members.iter().all(|(name, _)| is_pinned(name)) {
         return Ok(None);
     }
     let (mut nodes, mut refusals) = (Vec::new(), Vec::new());
     for (name, own) in members.iter().filter(|(_, own)| *own < minimum) {
-        if via.is_some() && own.minor == minimum.minor && !is_pinned(name, *own) {
+        if via.is_some() && own.minor == minimum.minor && !is_pinned(name) {
             nodes.push(name.clone());
             continue;
         }
@@ -384,7 +398,10 @@ mod tests {
         let members: Vec<_> = members
             .map(|(number, text)| (format!("m{number}").parse().unwrap(), version(text)))
             .collect();
-        let is_pinned = |_: &NodeName, own: EtcdVersion| releases.contains(&format!("{own}!"));
+        let is_pinned = |name: &NodeName| {
+            let mut all = members.iter().zip(releases.split(' '));
+            all.any(|((member, _), text)| member == name && text.ends_with('!'))
+        };
         let names =
             |nodes: Vec<NodeName>| Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(" ");
         match decide(&members, version(target), is_pinned) {

@@ -65,6 +65,12 @@ const PATHS: [UpgradePath; 2] = [
 ];
 
 impl UpgradePath {
+    /// Whether a cluster of this version may have members below `minimum`. They can run any patch release of their
+    /// minor version, because the kubeadm that chose it may be older than the cluster.
+    pub fn may_need_patch(kubernetes: KubernetesVersion, minimum: EtcdVersion) -> bool {
+        EtcdVersion::of(kubernetes).is_none_or(|etcd| etcd.minor <= minimum.minor)
+    }
+
     /// The path to the minor version of `target`.
     pub fn to(target: EtcdVersion) -> Option<Self> {
         let mut paths = PATHS.into_iter();

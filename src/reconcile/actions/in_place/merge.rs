@@ -3,7 +3,7 @@
 //! kubeadm's own upgrade rewrites the manifest and drops manual edits. Here the old and the new kubeadm each render the
 //! pod, and only the differences between the two are applied to the node's manifest.
 
-use regent_store::image::PatchImage;
+use regent_store::image::{EtcdVersion, PatchImage};
 use serde_json::{Map, Value};
 
 const IMAGE: &str = "/spec/containers/0/image";
@@ -25,20 +25,43 @@ impl Versions<'_> {
     pub(super) fn merged(self) -> Value {
         let Self { before, own, after } = self;
         let mut pod = merge(Some(before), Some(own), Some(after)).unwrap_or_default();
-        if let (Some(image), Some(next)) = (pod.pointer_mut(IMAGE), after.pointer(IMAGE))
-            && tag(own) != tag(after)
+        if let (Some(merged), Some(next)) = (pod.pointer_mut(IMAGE), after.pointer(IMAGE))
+            && tag(image(own)) != tag(image(after))
         {
-            image.clone_from(next);
+            merged.clone_from(next);
         }
         pod
     }
 
-    /// Whether the owner has pinned a version that neither kubeadm uses. An etcd release that regent patched in is not
-    /// a pin.
+    /// [`is_pinned_etcd`] for the pods' images.
     pub(super) fn is_pinned(self) -> bool {
-        let is_patched = PatchImage::all().any(|patch| patch.reference() == image(self.own));
-        !is_patched && ![tag(self.before), tag(self.after)].contains(&tag(self.own))
+        is_pinned_etcd(image(self.own), Some(image(self.before)), image(self.after))
     }
+}
+
+/// Whether an upgrade keeps the etcd image `own`. `before` and `after` are the images of the old and the new kubeadm.
+///
+/// kubeadm's own patch release selects etcd's, and may differ from the cluster's version. So an image with a tag like
+/// kubeadm's is upgraded, unless it is newer than `after` or a minor version behind `before`. So is one that regent
+/// patched in.
+pub(in crate::actions) fn is_pinned_etcd(own: &str, before: Option<&str>, after: &str) -> bool {
+    let is_patched = PatchImage::all().any(|patch| patch.reference() == own);
+    let mut defaults = before.into_iter().chain([after]);
+    let is_default = defaults.any(|image| tag(image) == tag(own));
+    let releases = kubeadms_release(own).zip(kubeadms_release(after));
+    let is_other_patch = releases.is_some_and(|(own, after)| {
+        let before = before.and_then(kubeadms_release);
+        own <= after && before.is_none_or(|before| before.minor <= own.minor)
+    });
+    !(is_patched || is_default || is_other_patch)
+}
+
+/// The release of an etcd image that is named as kubeadm does it: with a tag such as `3.5.21-0`, and without a digest.
+fn kubeadms_release(image: &str) -> Option<EtcdVersion> {
+    let (release, revision) = tag(image)?.split_once('-')?;
+    let is_kubeadms =
+        !release.starts_with('v') && revision.parse::<u8>().is_ok() && !image.contains('@');
+    EtcdVersion::parse(release).filter(|_| is_kubeadms)
 }
 
 /// The image of a static pod's first container.
@@ -47,8 +70,8 @@ pub(in crate::actions) fn image(pod: &Value) -> &str {
     image.unwrap_or_default()
 }
 
-fn tag(pod: &Value) -> Option<&str> {
-    Some(image(pod).split('@').next()?.rsplit_once(':')?.1)
+fn tag(image: &str) -> Option<&str> {
+    Some(image.split('@').next()?.rsplit_once(':')?.1)
 }
 
 /// A static pod's command and arguments, without those in which kubelet expands variables.
@@ -177,6 +200,28 @@ mod tests {
             let (before, own, after) = (&of("etcd:1"), &of(own), &of(after));
             assert_eq!(image(&merged(before, own, after)), wanted);
             assert_eq!(Versions { before, own, after }.is_pinned(), pinned);
+        }
+    }
+
+    /// Another patch release of kubeadm than the cluster's version may have chosen the image.
+    #[test]
+    fn upstreams_etcd_at_another_patch_release_is_no_pin() {
+        let of = |tag| pod(&format!("registry.k8s.io/etcd:{tag}"), "--a=1");
+        for (own, after, pinned) in [
+            ("3.5.21-0", "3.6.5-0", false),
+            ("3.5.21-0", "3.5.24-0", false),
+            ("3.5.33-0", "3.6.5-0", false),
+            ("3.6.4-0", "3.6.5-0", false),
+            // Newer than the next version's, held back by a minor version, or named in a way that kubeadm does not.
+            ("3.5.33-0", "3.5.24-0", true),
+            ("3.6.8-0", "3.6.5-0", true),
+            ("3.4.13-0", "3.6.5-0", true),
+            ("v3.5.21", "3.6.5-0", true),
+            ("3.5.21-vendor.1", "3.6.5-0", true),
+            ("3.5.21-0@sha256:ab", "3.6.5-0", true),
+        ] {
+            let (before, own, after) = (&of("3.5.24-0"), &of(own), &of(after));
+            assert_eq!(Versions { before, own, after }.is_pinned(), pinned, "{own}");
         }
     }
 

@@ -81,7 +81,7 @@ pub(super) async fn merge_and_try(
         // The pinned etcd may be newer, and an older one cannot read its data.
         if file.ends_with("/etcd.yaml") && versions.is_pinned() {
             let own = merge::image(own);
-            let pin = format!("{own}, because its manifest pins that image");
+            let pin = format!("{own}, because its manifest names a custom image or a newer one");
             result.pins.push(pin);
             continue;
         }

@@ -164,7 +164,7 @@ fn may_patch_etcd(now: &Plan, wanted: &Plan) -> bool {
         return now.kubernetes.minor < wanted.kubernetes.minor;
     };
     UpgradePath::to(target).is_some_and(|path| {
-        path.via.is_some() && EtcdVersion::of(now.kubernetes).is_none_or(|etcd| etcd < path.minimum)
+        path.via.is_some() && UpgradePath::may_need_patch(now.kubernetes, path.minimum)
     })
 }
 
