@@ -12,8 +12,8 @@ use regent_reconcile::Refusal;
 use serde::{Deserialize, Serialize};
 
 use self::Operation::{
-    JoinControlPlane, JoinWorker, MoveEndpoint, Reconfigure, RemoveControlPlane, RemoveWorker,
-    Renew, Repair, Restore, Rotate, Upgrade, Verify,
+    JoinControlPlane, JoinWorker, LoadImages, MoveEndpoint, Reconfigure, RemoveControlPlane,
+    RemoveWorker, Renew, Repair, Restore, Rotate, Upgrade, Verify,
 };
 use super::members::Member;
 use super::{Cluster, static_pods};
@@ -38,6 +38,8 @@ pub enum Operation {
     /// Changing flags, patches, certificate names or encryption.
     #[display("change kubeadm's settings")]
     Reconfigure,
+    #[display("load images")]
+    LoadImages,
     #[display("renew certificates")]
     Renew,
     /// Recreating kubeadm's files, starting kubelet, or removing an etcd member.
@@ -52,7 +54,7 @@ pub enum Operation {
 }
 
 /// Every operation but [`Verify`].
-const CHANGES: [Operation; 11] = [
+const CHANGES: [Operation; 12] = [
     JoinWorker,
     JoinControlPlane,
     RemoveWorker,
@@ -60,6 +62,7 @@ const CHANGES: [Operation; 11] = [
     MoveEndpoint,
     Upgrade,
     Reconfigure,
+    LoadImages,
     Renew,
     Repair,
     Rotate,
@@ -284,7 +287,7 @@ fn runtime_limits(members: &[Member]) -> Option<Limit> {
     let others = members.iter().filter(|it| it.runtime != "containerd");
     let others: Vec<_> = others.collect();
     let runtime = &others.first()?.runtime;
-    let mut operations = vec![JoinWorker, JoinControlPlane, Upgrade, Verify];
+    let mut operations = vec![JoinWorker, JoinControlPlane, Upgrade, LoadImages, Verify];
     if others.iter().any(|member| member.control_plane) {
         operations.extend([MoveEndpoint, Reconfigure, Repair, Restore]);
     }

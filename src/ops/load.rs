@@ -14,6 +14,7 @@ use std::fs;
 use camino::{Utf8Path, Utf8PathBuf};
 
 pub(crate) use error::LoadError;
+use regent_adopt::limits::Operation;
 use regent_infra::lab::{LabPaths, Record};
 use regent_model::event::{abridged, chain};
 use regent_model::name::NodeName;
@@ -24,7 +25,7 @@ pub(crate) use source::Origin;
 use source::Source;
 
 use super::referenced_files::qualified_image_name;
-use super::{CommandError, LockMode, NOTHING_CHANGED, Opened, Session};
+use super::{CommandError, LockMode, NOTHING_CHANGED, Opened, Session, limits};
 
 const INTERRUPTED: &str = "some nodes may have the images; run the same command again";
 
@@ -76,6 +77,7 @@ fn fetch_and_import(
         sources.iter().map(fetch).collect::<Result<_, LoadError>>()
     })??;
     session.on_opened(opened, async |site| {
+        limits::require(&site, Operation::LoadImages).await?;
         let imports = reconcile::import_everywhere(&site, &archives);
         let imports = session.or_interrupt(INTERRUPTED, imports).await??;
         // An archive that no node can import must not be recorded: every later `up` would fail on it.

@@ -58,8 +58,9 @@ use regent_infra::provider::DomainState;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 
+use crate::actions::images;
 use crate::fingerprint;
-use crate::observe::state::{Api, Kubeconfig, NodeObservation, ObservedState, Stage};
+use crate::observe::state::{Api, Kubeconfig, ObservedState, Stage};
 
 /// The planner's result for one round. Both lists are empty when the cluster matches the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -147,12 +148,15 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
         if !is_of(node) && !still() {
             next.actions.push(Action::Configure(node.name.clone()));
         }
-        let archives = &facts.wanted.images;
-        let loaded = |guest: &NodeObservation| archives.iter().all(|archive| guest.loaded(archive));
-        if node.joins() && !archives.is_empty() && !guest.is_some_and(loaded) {
-            next.actions.push(Action::Load(node.name.clone()));
-        }
     }
+    let lacks_images = facts.nodes().filter(|node| {
+        // An adopted node may have joined another cluster.
+        let may_load = node.joins() && (!node.adopted || facts.has_joined(node));
+        let mut archives = images::archives_for(facts.wanted, node);
+        let is_missing = |archive| !facts.shows(node, |guest| guest.loaded(archive));
+        may_load && !facts.boots_late(node) && archives.any(is_missing)
+    });
+    next.act_on(lacks_images, Action::Load);
 }
 
 /// Waits for kubeadm runs that an earlier `up` started.

@@ -163,7 +163,7 @@ fn cri_o_rules_out_only_what_needs_containerd() {
     cluster.nodes[1]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
     assert_eq!(
         cluster.ruled_out(),
-        [JoinWorker, JoinControlPlane, Upgrade, Verify]
+        [JoinWorker, JoinControlPlane, Upgrade, LoadImages, Verify]
     );
     cluster.nodes[0]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
     let ruled_out = cluster.ruled_out();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regent_adopt::limits::{Limit, LimitKind, Operation};
 use regent_infra::lab::{LabPaths, Record};
 use regent_infra::site::{Overrides, Site, SkippableCheck};
-use regent_model::plan::{ChangeKind, NodePlan, NodeRole, Plan, difference};
+use regent_model::plan::{ChangeKind, ImageArchive, NodePlan, NodeRole, Plan, difference};
 use regent_model::program;
 use regent_reconcile::{self as reconcile, Action, Preview, ReconcileProgress, Refusal};
 
@@ -176,10 +176,12 @@ fn of_change(now: &Plan, wanted: &Plan) -> BTreeSet<Operation> {
         || difference(now, wanted)
             .iter()
             .any(|it| settings.contains(&it.kind()));
+    let is_new = |archive: &ImageArchive| now.images.iter().all(|it| it.sha256 != archive.sha256);
     let others = [
         (Operation::Upgrade, now.kubernetes != wanted.kubernetes),
         (Operation::MoveEndpoint, now.endpoint != wanted.endpoint),
         (Operation::Reconfigure, reconfigures),
+        (Operation::LoadImages, wanted.images.iter().any(is_new)),
     ];
     let others = others.into_iter().filter(|(_, is_asked)| *is_asked);
     let others = others.map(|(operation, _)| operation);
@@ -195,6 +197,7 @@ fn of_preview(preview: &Preview) -> BTreeSet<Operation> {
             Action::Endpoint | Action::Repoint(_) | Action::Save(_) => Operation::MoveEndpoint,
             Action::Upgrade(_) | Action::Addons => Operation::Upgrade,
             Action::Configuration | Action::Certify(_) => Operation::Reconfigure,
+            Action::Load(_) => Operation::LoadImages,
             Action::Renew(_) => Operation::Renew,
             Action::Restore(_) | Action::Kubelet(_) | Action::Reset(_) | Action::Forget { .. } => {
                 Operation::Repair
@@ -251,6 +254,15 @@ mod tests {
             spec.load_balancer.on = BalancerNodes::ControlPlane;
         });
         assert_eq!(migration, [JoinControlPlane, MoveEndpoint]);
+        let mut with_image = plan(|_| {});
+        with_image.images.push(ImageArchive {
+            file: "web.tar".into(),
+            source: "web.tar".into(),
+            sha256: "00ff".to_owned(),
+            names: BTreeSet::new(),
+            versioned: false,
+        });
+        assert_eq!(of_change(&plan(|_| {}), &with_image), [LoadImages].into());
         let mut now = plan(with_a_worker);
         assert_eq!(of_change(&now, &plan(|_| {})), [RemoveWorker].into());
         now.nodes[1].machine = None;

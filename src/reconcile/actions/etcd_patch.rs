@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 use regent_clients::etcd::client_address;
 use regent_clients::kubernetes::retry;
 use regent_infra::lab::Record;
@@ -14,7 +14,7 @@ use regent_infra::site::Site;
 use regent_model::config::Architecture;
 use regent_model::event::{Events, chain};
 use regent_model::name::NodeName;
-use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use regent_model::wait;
 use regent_store::image::{
     EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath, references,
@@ -294,25 +294,23 @@ fn archive(
     via: EtcdVersion,
     image: &NodeImage,
     architecture: Architecture,
-) -> Result<ImageArchive, ReconcileError> {
+) -> Result<Utf8PathBuf, ReconcileError> {
     let path = match image.archive_for(&PatchImage(via).reference(), architecture) {
         None if architecture.is_amd64() => Some(PatchImage(via).archive(store(image))?),
         found => found,
     };
-    let Some(path) = path.filter(|path| path.exists()) else {
-        return Err(ReconcileError::refused(
+    path.filter(|path| path.exists()).ok_or_else(|| {
+        ReconcileError::refused(
             format!(
                 "etcd's members must be patched to {via} first, and the store does not have that image"
             ),
             "run `regent up`, which builds it; then run this command again",
-        ));
-    };
-    upgrade::archive(&path, &PatchImage(via).reference())
+        )
+    })
 }
 
 /// Restarts the pending members with the patch release, the leader last.
 async fn patch(site: &Site, pending: &Pending, image: &NodeImage) -> Result<(), ReconcileError> {
-    let mut with_image = site.clone();
     site.events.note(pending.to_string());
     let nodes = site.plan.etcd_nodes();
     let mut nodes: Vec<_> = nodes
@@ -320,8 +318,9 @@ async fn patch(site: &Site, pending: &Pending, image: &NodeImage) -> Result<(), 
         .collect();
     // A full disk must show before any member restarts.
     for node in &nodes {
-        with_image.plan.images = vec![archive(pending.via, image, node.architecture)?];
-        images::load(&with_image, &node.name).await?;
+        let path = archive(pending.via, image, node.architecture)?;
+        let reference = PatchImage(pending.via).reference();
+        images::give_archive(site, &node.name, &reference, &path).await?;
     }
     let etcd = observe_etcd(site, &[]).await;
     if etcd.voters().count() < 3 {

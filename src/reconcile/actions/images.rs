@@ -10,7 +10,7 @@ use regent_infra::node::{script_file, sending};
 use regent_infra::site::Site;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::plan::ImageArchive;
+use regent_model::plan::{ImageArchive, NodePlan, Plan};
 use regent_model::sha256::Sha256;
 use regent_model::text::printable;
 
@@ -26,6 +26,17 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most characters of a failed pull's message that are shown.
 const REASON: usize = 400;
 
+/// The plan's archives that a node gets. An adopted node gets the user's, but not the store's builds that an upgrade
+/// adds for new nodes: they have upstream's names and other bytes.
+pub(crate) fn archives_for<'a>(
+    plan: &'a Plan,
+    node: &NodePlan,
+) -> impl Iterator<Item = &'a ImageArchive> {
+    let is_adopted = node.adopted;
+    let archives = plan.images.iter();
+    archives.filter(move |archive| !(is_adopted && archive.versioned))
+}
+
 /// Loads the archives that the node does not have.
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let timeouts = ObserveTimeouts::of(site);
@@ -33,7 +44,7 @@ pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileEr
     let guest = look::at(session, node, &site.plan, timeouts).await;
     let addons = site.plan.addon_archives(node);
     let mut overwritten = BTreeSet::new();
-    for archive in site.plan.images.iter().chain(addons) {
+    for archive in archives_for(&site.plan, node).chain(addons) {
         // If two archives have an image of the same name, the later one counts, as on a new node.
         let is_current = guest
             .as_ref()

@@ -111,7 +111,7 @@ pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &M
 mod tests {
     use regent_clients::kubernetes::KubeadmSettings;
     use regent_model::config::{BalancerNodes, ClusterSpec, PodNetwork, Versions};
-    use regent_model::plan::ExistingEtcd;
+    use regent_model::plan::{ExistingEtcd, ImageArchive};
 
     use super::*;
     use crate::fixture::{api, assert_contains};
@@ -132,6 +132,30 @@ mod tests {
 
     fn refused(plan: &Plan, observed: &ObservedState) -> String {
         refusals(plan, observed).join("\n")
+    }
+
+    #[test]
+    fn an_adopted_node_gets_the_users_images_but_not_the_stores() {
+        let (mut plan, mut observed) = adopted("w1");
+        plan.images = vec![ImageArchive {
+            file: "web.tar".into(),
+            source: "web.tar".into(),
+            sha256: "00ff".to_owned(),
+            names: ["example.com/web:1".to_owned()].into(),
+            versioned: false,
+        }];
+        let loads = |plan: &Plan, observed: &ObservedState| {
+            let actions = next(plan, None, observed).actions;
+            actions.contains(&Action::Load(name("w1")))
+        };
+        assert!(loads(&plan, &observed));
+        let mut of_the_store = plan.clone();
+        of_the_store.images[0].versioned = true;
+        assert!(!loads(&of_the_store, &observed));
+        change(&mut observed, "w1", |guest| {
+            guest.ca = Some("another cluster's".to_owned());
+        });
+        assert!(!loads(&plan, &observed));
     }
 
     /// The preview must not run `kubeadm init` on a server of an existing cluster.
