@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use camino::Utf8Path;
 use regent_model::plan::Plan;
+use regent_reconcile::startup_error;
 use regent_store::image::NodeImage;
 
 /// The message of each component that rejects its flags, after its key. A binary that cannot run here accepts all.
@@ -44,18 +45,7 @@ fn refusal(program: &Utf8Path, flags: &BTreeMap<String, String>, end: &str) -> O
         .ok()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     let taken = output.status.success() || stderr.contains(CONFIG_NOT_LOADED);
-    reason(&stderr).filter(|_| !taken)
-}
-
-/// Finds the error line. Kubernetes components mark it and print it after their usage; etcd prints it first.
-fn reason(stderr: &str) -> Option<String> {
-    let marked = |line: &str| {
-        let logged = || line.split_once(" err=").map(|(_, why)| why);
-        let why = line.strip_prefix("Error: ").or_else(logged)?;
-        Some(why.trim_matches('"').to_owned())
-    };
-    let first = || Some(stderr.lines().next()?.to_owned());
-    stderr.lines().find_map(marked).or_else(first)
+    startup_error(&stderr).filter(|_| !taken)
 }
 
 #[cfg(test)]
@@ -64,32 +54,6 @@ mod tests {
 
     use super::*;
     use crate::ops::fixture::image;
-
-    #[test]
-    fn each_component_s_error_line_is_found() {
-        for (stderr, why) in [
-            // kube-apiserver
-            ("Error: unknown flag: --foo\n", "unknown flag: --foo"),
-            // kube-scheduler
-            (
-                "Usage:\n  kube-scheduler [flags]\n\nFlags:\n  -h, --help   help\n\nError: unknown flag: --foo\n",
-                "unknown flag: --foo",
-            ),
-            // etcd
-            (
-                "flag provided but not defined: -foo\nUsage:\n\n  etcd [OPTIONS]\n    Start an etcd server.\n\n",
-                "flag provided but not defined: -foo",
-            ),
-            // kubelet
-            (
-                "Flag --v has been deprecated\nE1222 12:13:57.574245   12686 run.go:72] \"command failed\" err=\"failed to parse kubelet flag: unknown flag: --foo\"\n",
-                "failed to parse kubelet flag: unknown flag: --foo",
-            ),
-        ] {
-            assert_eq!(reason(stderr).as_deref(), Some(why));
-        }
-        assert_eq!(reason(""), None);
-    }
 
     /// `sort` stands in for etcd: it also parses all flags before it prints its version.
     #[test]

@@ -25,6 +25,7 @@ mod peers;
 mod plan_tests;
 mod planner;
 pub mod preflight;
+mod startup_error;
 
 pub use actions::connectivity::Link;
 pub use actions::control_plane::member;
@@ -62,3 +63,4 @@ pub use operations::rotate::{
 pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
 pub use operations::user_kubeconfig::{ADMINISTRATORS, kubeconfig};
 pub use planner::{Action, Next, Refusal, next, steps};
+pub use startup_error::startup_error;

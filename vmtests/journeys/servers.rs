@@ -58,6 +58,8 @@ pub fn existing_clusters() -> Vec<Journey> {
             Release(upgrade::a_migration_passes_its_rehearsal, AdoptedRehearsal).alone(),
             Release(upgrade::an_upgrade_is_rehearsed),
             Long(upgrade::an_upgrade_that_would_break_a_node_is_refused),
+            Long(upgrade::settings_that_the_next_version_drops_are_refused),
+            Long(upgrade::adopted_nodes_get_the_files_images),
             Long(upgrade::a_kubelet_that_is_ahead_of_the_control_plane_is_a_finding),
             Long(upgrade::adopted_nodes_are_upgraded_in_place),
             Long(upgrade::a_leaving_node_gets_its_package_back),

@@ -82,6 +82,7 @@ pub fn release_checks() -> Vec<Journey> {
             Release(versions::one_cluster_is_upgraded_through_every_built_version).alone(),
             Release(versions::an_upgrade_in_place_passes_under_load).alone(),
             Release(versions::a_single_node_is_upgraded_in_place),
+            Release(versions::a_labs_upgrade_that_would_not_start_is_refused),
             Release(versions::a_version_that_does_not_start_is_rolled_back),
         },
         journey! { "released-upgrade", 5 minutes, Sequential,

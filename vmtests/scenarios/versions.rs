@@ -210,10 +210,30 @@ pub fn a_single_node_is_upgraded_in_place(lab: &Lab) -> Result {
     lab.down()
 }
 
+/// Only the older API server knows this API version. The kubelet and the other components accept their settings.
+pub fn a_labs_upgrade_that_would_not_start_is_refused(lab: &Lab) -> Result {
+    let flag = "runtime-config: scheduling.k8s.io/v1alpha1=true";
+    let settings = format!("kubeadm: {{extraArgs: {{apiServer: {{{flag}}}}}}}\n");
+    lab.write(&format!("{ONE}{settings}kubernetes: 1.35.4\n{IN_PLACE}"))?;
+    lab.run_for_hours("up")?;
+    lab.edit("1.35.4", "1.36.3")?;
+    lab.run_for_hours("store build")?;
+    let output = lab.refuses(
+        "up",
+        FAILED,
+        &["would not start", "has not been registered"],
+    )?;
+    lacks(output, "cannot try")?;
+    lab.edit("1.36.3", "1.35.4")?;
+    lab.is_unchanged()?;
+    lab.down()
+}
+
 /// The first node of the new version fails to start. The other nodes keep serving, and the error suggests `rollback`,
-/// which works. Only the older API server accepts the feature gate. It is in a patch, which regent does not check.
+/// which works. Only the older API server accepts the feature gate. It is in a variable, which regent's trial leaves out.
 pub fn a_version_that_does_not_start_is_rolled_back(lab: &Lab) -> Result {
-    let gate = "- {op: add, path: /spec/containers/0/command/-, value: --feature-gates=HonorPVReclaimPolicy=true}\n";
+    let gate = "- {op: add, path: /spec/containers/0/command/-, value: --feature-gates=$(GATES)}\n\
+        - {op: add, path: /spec/containers/0/env, value: [{name: GATES, value: HonorPVReclaimPolicy=true}]}\n";
     lab.put("patches/kube-apiserver+json.yaml", gate)?;
     lab.write(&format!(
         "{THREE}kubeadm: {{patches: patches}}\nkubernetes: 1.35.4\n"

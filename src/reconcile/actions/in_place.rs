@@ -8,6 +8,7 @@ pub(super) mod cluster_images;
 pub(super) mod merge;
 pub(super) mod programs;
 mod runtime;
+pub(super) mod sandbox;
 pub(super) mod static_pods;
 mod trial;
 
@@ -29,7 +30,6 @@ use regent_model::wait;
 use regent_store::image::{self, NodeImage};
 use tokio::sync::Mutex;
 
-use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm::{self, CONFIG};
 use crate::actions::{drain, images, renew, restart};
@@ -38,6 +38,7 @@ use crate::observe::observe_etcd;
 use crate::operations::adopted::LENT;
 use crate::operations::backup::BACK_UP_SOON;
 use crate::operations::{adopted, upgrade};
+use crate::{ReconcileError, Refusal};
 
 /// The tools that must match the version of the node's data and cluster. Workers only use the first.
 const TOOLS: &[&str] = &["kubeadm", "kubectl", "etcdctl", "etcdutl"];
@@ -126,10 +127,7 @@ async fn install_new_version(
         true => None,
     };
     let name = &node.name;
-    let mut with_images = site.clone();
-    with_images.plan.images = needed_images(&site.plan, image, node)?;
-    images::load(&with_images, name).await?;
-    adopted::spare_proxy(site, name).await?;
+    load_new_images(site, image, node).await?;
     let tools = match node.role {
         NodeRole::Worker => &TOOLS[..1],
         _ => TOOLS,
@@ -138,6 +136,18 @@ async fn install_new_version(
         give(site, image, name, tool, &format!("/usr/bin/{tool}")).await?;
     }
     give(site, image, name, "kubelet", NEW_KUBELET).await
+}
+
+/// Gives a node that boots regent's image the new version's container images.
+async fn load_new_images(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    let mut with_images = site.clone();
+    with_images.plan.images = needed_images(&site.plan, image, node)?;
+    images::load(&with_images, &node.name).await?;
+    adopted::spare_proxy(site, &node.name).await
 }
 
 /// Copies a binary from the node image to `path` on a node.
@@ -158,18 +168,13 @@ pub(crate) async fn give(
     Ok(session(site, name)?.push(&[file]).await?)
 }
 
-/// Refuses the upgrade if a binary of the new version has said `why` it rejects `what` the owner has configured.
-fn refuse_if_rejected(
-    site: &Site,
-    node: &NodePlan,
-    what: &str,
-    why: Option<&str>,
-) -> Result<(), ReconcileError> {
-    let Some(why) = why else { return Ok(()) };
+/// The refusal of an upgrade whose binary has said `why` it rejects `what` the owner has configured.
+fn refusal_of_setting(site: &Site, node: &NodePlan, what: &str, why: &str) -> Refusal {
     let version = site.plan.kubernetes;
     let problem = format!("Kubernetes {version} would not start with {what}: {why}");
-    let fix = "the node still runs its old version: correct that setting on the node, then run `regent up` to resume";
-    Err(ReconcileError::refused_on(&node.name, problem, fix))
+    let fix = "the node still runs its old version: correct that setting, in cluster.yaml if it comes from there, then \
+               run `regent up` to resume";
+    Refusal::on(&node.name, problem, fix)
 }
 
 /// Checks again before a member restarts. It still counts as a voter meanwhile, so the others must be a majority of all

@@ -24,7 +24,7 @@ use self::render::Rendering;
 use crate::ReconcileError;
 use crate::actions::encryption;
 use crate::actions::in_place::programs::KUBEADM_FLAGS;
-use crate::actions::in_place::{merge, programs, static_pods};
+use crate::actions::in_place::{merge, programs, sandbox, static_pods};
 use crate::actions::restart::{clear_staging, components, stage, staged};
 use crate::lookup::{connect_api, holds, node_file, planned, read_text, run_script, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
@@ -145,7 +145,7 @@ async fn change_pods(
         if pod == own {
             continue;
         }
-        if let Some(why) = static_pods::rejected_flag(site, node, &pod).await? {
+        if let Some(why) = sandbox::rejected_flag(site, node, &pod).await? {
             let problem = format!("{component} would not start with the new settings: {why}");
             return Err(refused(node, problem, "correct cluster.yaml"));
         }

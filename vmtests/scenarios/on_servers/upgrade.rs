@@ -1,6 +1,7 @@
 //! Rehearsals and in-place upgrades of adopted nodes.
 
 use super::{PROCESSES, add_two_more, adopt, is_of};
+use crate::harness::images::Images;
 use crate::harness::prelude::*;
 use crate::harness::rack::systems::{DEBIAN, WITH_APT};
 use crate::harness::regent::RECOVERED;
@@ -18,10 +19,12 @@ dpkg --install /root/kubernetes.deb >/dev/null
 echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml
 ";
 
-/// Adds an API server flag that kubeadm's ConfigMap lacks, and an etcd 3.5 flag that 3.6 has removed.
+/// Adds an API server flag that kubeadm's ConfigMap lacks, and an etcd 3.5 flag that 3.6 has removed. etcd gets the
+/// image that the kubeadm of an earlier patch release would have chosen.
 const BY_HAND: &str = "
 sed -i '/- kube-apiserver$/a\\    - --service-node-port-range=20000-20099' kube-apiserver.yaml
 sed -i '/^    - etcd$/a\\    - --enable-v2=false' etcd.yaml
+sed -i 's/etcd:3.5.21-0/etcd:3.5.16-0/' etcd.yaml
 ";
 
 /// Runs `EDIT` on the static pod manifests and restarts all the pods at once. kubelet would take a minute for each.
@@ -49,11 +52,28 @@ const REMOVED_SETTINGS: [[&str; 3]; 2] = [
     ],
 ];
 
+/// The release whose etcd [`BY_HAND`] names.
+const WITH_OLDER_ETCD: &str = "1.32.3";
+
+/// Flags that [`OLDER_VERSION`] runs with and [`VERSION`] does not: a component, its flag, and the expected error text.
+const DROPPED_FLAGS: [[&str; 3]; 2] = [
+    [
+        "kube-apiserver",
+        "--runtime-config=networking.k8s.io/v1alpha1=true",
+        "networking.k8s.io/v1alpha1 that has not been registered",
+    ],
+    [
+        "kube-scheduler",
+        "--feature-gates=RecoverVolumeExpansionFailure=false",
+        "RecoverVolumeExpansionFailure to false, feature is locked",
+    ],
+];
+
 /// Its endpoint is a DNS name of its only node.
 pub fn kubeadm_creates_an_older_cluster(workspace: &Workspace) -> Result<Servers> {
     let servers = Servers::start(workspace, &[&WITH_APT, &WITH_APT, &DEBIAN])?;
     servers
-        .with_mirror(&[OLDER_VERSION, VERSION])?
+        .with_mirror(&[OLDER_VERSION, VERSION, WITH_OLDER_ETCD])?
         .set_up(|servers| {
             servers.name_the_endpoint(FIRST)?;
             servers.init(&[&format!("endpoint {ENDPOINT_NAME}"), "nftables"])
@@ -144,6 +164,49 @@ pub fn an_upgrade_that_would_break_a_node_is_refused(servers: &Servers) -> Resul
     equal(servers.on(1, PROCESSES)?, before)
 }
 
+/// One `up` names them all, and restarts nothing.
+pub fn settings_that_the_next_version_drops_are_refused(servers: &Servers) -> Result {
+    const LOCKED_GATE: &str = "featureGates: {RelaxedDNSSearchValidation: false}";
+    let edit_proxy = |script: &str| {
+        let map = "kubectl --namespace kube-system get configmap kube-proxy --output yaml";
+        servers.as_admin(
+            1,
+            &format!("{map} | sed '{script}' | kubectl replace --filename -"),
+        )
+    };
+    let add = DROPPED_FLAGS
+        .map(|[name, flag, _]| format!("sed -i '/- {name}$/a\\    - {flag}' {name}.yaml"));
+    servers.workspace().once("dropped", || {
+        edit_static_pods(servers, &add.join("\n"))?;
+        edit_proxy(&format!("s/^    mode: .*/&\\n    {LOCKED_GATE}/")).map(drop)
+    })?;
+    eventually_within(RECOVERED, || servers.is_healthy())?;
+    let before = servers.on(1, PROCESSES)?;
+    let output = servers.refuses("up", FAILED, &DROPPED_FLAGS.map(|[.., cause]| cause))?;
+    contains(output, "the ConfigMap kube-proxy: ")?;
+    equal(servers.on(1, PROCESSES)?, before)?;
+    let remove = DROPPED_FLAGS.map(|[name, flag, _]| format!("sed -i '\\|{flag}|d' {name}.yaml"));
+    edit_static_pods(servers, &remove.join("\n"))?;
+    edit_proxy(&format!("/{LOCKED_GATE}/d"))?;
+    servers.run("rollback")?;
+    is_of(servers, OLDER_VERSION)
+}
+
+pub fn adopted_nodes_get_the_files_images(servers: &Servers) -> Result {
+    const IMAGE: &str = "example.org/own:1";
+    let archive = Images::new(servers.directory())?.write(IMAGE, "1", 0)?;
+    servers.edit_into("images.yaml", VERSION, OLDER_VERSION)?;
+    servers.shell(&format!("echo 'images: [{archive}]' >>images.yaml"))?;
+    servers.run("-f images.yaml up")?;
+    for server in [1, 2] {
+        contains(
+            servers.on(server, "ctr --namespace k8s.io images list")?,
+            IMAGE,
+        )?;
+    }
+    Ok(())
+}
+
 /// The next step upgrades the control plane all the same.
 pub fn a_kubelet_that_is_ahead_of_the_control_plane_is_a_finding(servers: &Servers) -> Result {
     servers.upgrade_packages(1, VERSION)?;
@@ -160,6 +223,7 @@ pub fn adopted_nodes_are_upgraded_in_place(servers: &Servers) -> Result {
     servers.refuses("rollback", FAILED, &["kubeadm cannot downgrade"])?;
     servers.run("up")?;
     is_of(servers, VERSION)?;
+    servers.on(1, "grep etcd:3.6.5-0 /etc/kubernetes/manifests/etcd.yaml")?;
     servers.is_unchanged()?;
     servers.has_stored("before")?;
     servers.run(ROLLOUT)?;

@@ -11,12 +11,12 @@ use regent_model::plan::render::kubeadm::upgrade_arguments;
 use regent_model::plan::{NodeKind, NodePlan};
 use regent_store::image::NodeImage;
 
-use super::{give, refuse_if_rejected};
+use super::{give, refusal_of_setting};
 use crate::actions::kubeadm;
 use crate::error::refuse;
 use crate::lookup::{run_script, session};
 use crate::operations::adopted::LENT;
-use crate::{ReconcileError, Refusal};
+use crate::{ReconcileError, Refusal, startup_error};
 
 /// A path that cannot exist, at which a trial run of kubelet stops.
 const MISSING_KUBECONFIG: &str = "/dev/null/none";
@@ -83,7 +83,8 @@ pub(super) async fn try_new_kubelet(
     let (name, kubelet) = (&node.name, format!("{LENT}/kubelet"));
     give(site, image, name, "kubelet", &kubelet).await?;
     let why = try_kubelet(site, node, &kubelet, &[]).await?;
-    refuse_if_rejected(site, node, "the node's kubelet settings", why.as_deref())?;
+    let rejected =
+        why.map(|why| refusal_of_setting(site, node, "the node's kubelet settings", &why));
     let other = script_file!("../../scripts/print-other-kubelet.sh").plain();
     let other = run_script(site, name, other).await?;
     let refusals = other.lines().map(|started| {
@@ -93,7 +94,7 @@ pub(super) async fn try_new_kubelet(
         let fix = "make both the same file, then run `regent up` to resume";
         Refusal::on(name, problem, fix)
     });
-    refuse(refusals.collect())
+    refuse(rejected.into_iter().chain(refusals).collect())
 }
 
 /// Returns why a kubelet would not start with the flags of the node's service and some `more`.
@@ -107,17 +108,12 @@ pub(in crate::actions) async fn try_kubelet(
     let arguments = arguments.chain(more.iter().map(String::as_str));
     let tried = TRY.with(arguments);
     let output = session(site, &node.name)?.script(tried).output().await?;
-    Ok(startup_error(&String::from_utf8_lossy(&output.stderr)).map(str::to_owned))
+    Ok(kubelet_rejection(&String::from_utf8_lossy(&output.stderr)))
 }
 
-/// The error with which a trial kubelet exited before it reached its kubeconfig. It panics on an unknown feature gate.
-fn startup_error(output: &str) -> Option<&str> {
-    let marks = [r#""command failed" err=""#, "panic: "];
-    let marked = marks.iter().find_map(|mark| output.split_once(mark));
-    let why = marked.map_or(output, |(_, why)| why).lines().next();
-    let why = why
-        .unwrap_or("kubelet printed no error")
-        .trim_end_matches('"');
+/// The error with which a trial kubelet exited before it reached its kubeconfig.
+fn kubelet_rejection(stderr: &str) -> Option<String> {
+    let why = startup_error(stderr).unwrap_or_else(|| "kubelet printed no error".to_owned());
     (!why.contains(MISSING_KUBECONFIG)).then_some(why)
 }
 

@@ -1,5 +1,5 @@
 //! Upgrades the static pods of host nodes and adopted clusters, which may have edits that `cluster.yaml` does not describe. Each pod
-//! is [merged](super::merge), and its flags are tried with the new binary.
+//! is [merged](super::merge), and [tried](super::sandbox) with the new binary.
 
 use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::node::{NodeFile, script_file};
@@ -10,10 +10,12 @@ use regent_store::image::NodeImage;
 use serde_json::Value;
 
 use super::merge::{self, Versions};
-use super::{cluster_images, etcd_topology, give, refuse_if_rejected};
+use super::sandbox::{self, Container};
+use super::{cluster_images, etcd_topology, give, refusal_of_setting};
 use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm;
+use crate::error::refuse;
 use crate::lookup::{node_file, read_text, session};
 use crate::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::operations::adopted::LENT;
@@ -56,7 +58,7 @@ pub(super) async fn prepare(
     Ok(script_file!("../../scripts/install-static-pods.sh").with(arguments))
 }
 
-/// Merges a node's manifests for the upgrade from one of the `images` to the other, and refuses flags that the new
+/// Merges a node's manifests for the upgrade from one of the `images` to the other, and refuses settings that the new
 /// binaries reject. Writes only below [`LENT`].
 pub(super) async fn merge_and_try(
     site: &Site,
@@ -66,7 +68,7 @@ pub(super) async fn merge_and_try(
 ) -> Result<Merged, ReconcileError> {
     let stored = retry(|| kubernetes.cluster_configuration()).await?;
     render_defaults(site, images, node, &stored).await?;
-    let mut result = Merged::default();
+    let (mut result, mut refusals) = (Merged::default(), Vec::new());
     if let (Some(tag), true) = (cluster_images::pinned_etcd(&stored), node.has_member()) {
         let pin = format!("{tag}, because the ConfigMap kubeadm-config pins that tag");
         result.pins.push(pin);
@@ -89,13 +91,21 @@ pub(super) async fn merge_and_try(
         if merged == *own {
             continue;
         }
-        let why = rejected_flag(site, node, &merged).await?;
-        let what = format!("/etc/kubernetes/{file}");
-        refuse_if_rejected(site, node, &what, why.as_deref())?;
+        let running = Container::of(own);
+        // kubelet has yet to create the path of a new volume.
+        let mounts = running.mounts.clone();
+        let next = Container {
+            mounts,
+            ..Container::of(&merged)
+        };
+        if let Some(why) = sandbox::rejection(site, node, &running, &next).await? {
+            let what = format!("/etc/kubernetes/{file}");
+            refusals.push(refusal_of_setting(site, node, &what, &why));
+        }
         let name = file.trim_start_matches("manifests/");
         result.changed.push((name, text, yaml::to_string(&merged)?));
     }
-    Ok(result)
+    refuse(refusals).map(|()| result)
 }
 
 fn private(path: String, text: String) -> NodeFile {
@@ -145,35 +155,4 @@ pub(in crate::actions) async fn read(
         text,
         pod.ok_or_else(|| no_pod("not a Pod with a container image"))?,
     ))
-}
-
-/// The messages with which Kubernetes' components and etcd reject a flag.
-const REJECTION_MESSAGES: [&str; 5] = [
-    "unknown flag",
-    "invalid argument \"",
-    "invalid value \"",
-    "flag provided but not defined",
-    "unrecognized feature gate",
-];
-
-/// Returns why a pod's binary rejects its flags. The binary runs in a container without access to the node. If it
-/// cannot run that way, the flags are accepted.
-pub(in crate::actions) async fn rejected_flag(
-    site: &Site,
-    node: &NodePlan,
-    pod: &Value,
-) -> Result<Option<String>, ReconcileError> {
-    let id = format!("regent-{}", jiff::Timestamp::now().as_microsecond());
-    let run = ["ctr", "--namespace", "k8s.io", "run", "--rm"].into_iter();
-    let run = run.chain([merge::image(pod), &id]);
-    let run = run.chain(merge::command(pod)).chain(["--version"]);
-    let output = session(site, &node.name)?.command(run).output().await?;
-    let output = String::from_utf8_lossy(&output.stderr);
-    let why = output.lines().find_map(|line| {
-        let at = REJECTION_MESSAGES
-            .iter()
-            .find_map(|words| line.find(words))?;
-        Some(line[at..].trim_end_matches('"'))
-    });
-    Ok(why.map(str::to_owned))
 }

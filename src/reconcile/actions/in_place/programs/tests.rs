@@ -6,7 +6,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::os;
 use regent_model::program;
 
-use super::{ACTIVATE, STAGE, TRY, startup_error};
+use super::{ACTIVATE, STAGE, TRY, kubelet_rejection};
 
 const PROGRAMS: [&str; 3] = ["kubeadm", "kubectl", "kubelet"];
 
@@ -118,15 +118,15 @@ fn a_kubelet_that_only_misses_its_kubeconfig_would_start() {
         )
     };
     let healthy = output("failed to run Kubelet: stat /dev/null/none: not a directory");
-    assert_eq!(startup_error(&healthy), None);
+    assert_eq!(kubelet_rejection(&healthy), None);
     let why = "failed to validate kubelet configuration, error: kubelet is configured to not run on a host using cgroup v1";
-    assert_eq!(startup_error(&output(why)), Some(why));
+    assert_eq!(kubelet_rejection(&output(why)).as_deref(), Some(why));
     let panicked = "panic: unrecognized feature gate: Ended\n\ngoroutine 1 [running]:\n";
     assert_eq!(
-        startup_error(panicked),
+        kubelet_rejection(panicked).as_deref(),
         Some("unrecognized feature gate: Ended")
     );
-    assert!(startup_error("").is_some());
+    assert!(kubelet_rejection("").is_some());
 }
 
 /// The trial comes before `kubeadm upgrade node`, which removes the flag.
