@@ -127,7 +127,7 @@
   hold: 10s
   expect: returns
   withStandby: survives
-# Enough of the holder's advertisements arrive, so it keeps the address.
+# The holder keeps the address while some of its advertisements arrive.
 - faults: [packet-loss 30%]
   targets: [virtual-ip-holder]
   hold: 10s
@@ -213,7 +213,12 @@
 - faults: [component-stop kubelet]
   targets: [any-worker]
   expect: survives
-- faults: [component-pause haproxy, component-stop haproxy]
+# keepalived gives up on a frozen haproxy only after three failed checks.
+- faults: [component-pause haproxy]
+  targets: [virtual-ip-holder]
+  hold: 5s
+  expect: returns
+- faults: [component-stop haproxy]
   targets: [virtual-ip-holder]
   hold: 5s
   expect: returns
