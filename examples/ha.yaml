@@ -7,6 +7,9 @@ apiVersion: regent/v1
 # The name of the cluster and its lab. libvirt domains are named NAME-NODE, such as demo-m1.
 name: demo
 
+# Tells this lab from somebody else's of the same name. `regent init` draws it; keep it in version control.
+# id: 3f2a9c1b7d4e48a6b05c91e2d7f3a864
+
 # The Kubernetes version of every node: any patch release of 1.31 to 1.37.
 kubernetes: 1.37.2
 

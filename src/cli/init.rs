@@ -18,6 +18,8 @@ use crate::ops::init;
 /// regent inspects but does not change. For a server with several interfaces, the file gets the address of the one that
 /// reaches the other servers.
 ///
+/// The cluster gets a name that is free on this machine, such as `demo-2` if `demo` exists.
+///
 /// `--from` converts a kubeadm configuration, a kind configuration or an Ansible inventory, and lists the settings that
 /// it cannot carry over. A kubeadm configuration gives a lab, unless `--ssh` or an inventory names servers.
 #[derive(Debug, Args)]

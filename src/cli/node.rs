@@ -16,7 +16,7 @@ use crate::ops::{self, node::NodeOperation};
 /// The faults have the same names as in `regent verify --fault`. A fault stays active until you revert it, or on
 /// servers for at most 30 minutes. `regent status` lists the active faults.
 ///
-/// On servers, a fault needs the cluster's name as consent. Reverting one does not.
+/// On servers, a fault needs the cluster's name: typed when regent asks, or as `--i-know-this-is CLUSTER`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -112,7 +112,7 @@ pub struct Verify {
     /// the lab's current state
     #[arg(long, value_name = "SNAPSHOT", requires = "cells")]
     restore: Option<SnapshotName>,
-    /// Confirm the cluster's name; required for a cluster on servers
+    /// The cluster's name, as consent on servers; without it, regent asks at a terminal and otherwise refuses
     #[arg(long, value_name = "CLUSTER", conflicts_with = "judge")]
     i_know_this_is: Option<ClusterName>,
     /// Recompute the verdict from the evidence in this directory; needs no cluster

@@ -71,11 +71,16 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Adopted, Comman
     if is_edited && let Some(adopted) = take_back::run(session, &cluster, name.as_ref())? {
         return Ok(adopted);
     }
-    if let Some(name) = name.or_else(|| cluster.name()) {
-        claim_name(session, name, &cluster, &through)?;
+    let name = name.or_else(|| cluster.name());
+    if let Some(name) = &name {
+        claim_name(session, name.clone(), &cluster, &through)?;
     }
     let directory = file.with_file_name(directory);
     write_files(file, &directory, &description)?;
+    if let Some(name) = &name {
+        // An existing lab of that name is of this cluster, even if the new file reaches it in another way.
+        session.note_applied_file(&session.paths(name))?;
+    }
     events.note(format!("{file} describes the cluster"));
     if !description.patches.is_empty() {
         events.note(format!(
@@ -96,9 +101,10 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Adopted, Comman
         ));
     }
     let lab = {
-        let (plan, events) = (plan.clone(), events.clone());
+        let (paths, plan, events) = (paths.clone(), plan.clone(), events.clone());
         session.blocking(INTERRUPTED, move || Lab::enter(&paths, &plan, &events))??
     };
+    session.note_applied_file(&paths)?;
     lab.found_at(plan.kubernetes)?;
     let adopted = session.on_lab(Arc::new(lab), plan, Vec::new(), async |site| {
         let adopt = async { conclude(&site, &cluster, reconcile::adopt(&site).await?).await };

@@ -13,7 +13,7 @@ use regent_model::config::{
     self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, KubernetesVersion, Machine,
     Overrides,
 };
-use regent_model::name::ClusterName;
+use regent_model::name::{ClusterName, LabId};
 use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::{KUBERNETES, Plan};
 
@@ -187,6 +187,8 @@ impl ClusterFile {
 pub struct Head {
     /// The cluster's name.
     pub name: ClusterName,
+    /// What tells its lab from another of that name.
+    pub id: Option<LabId>,
     /// Whether commands may change it.
     pub changes: Consent,
 }
@@ -211,7 +213,9 @@ pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
         true => Consent::Allowed,
         false => Consent::Refused,
     };
-    Ok(Head { name, changes })
+    let id = top_level_values(&text, "id").pop();
+    let id = id.and_then(|id| id.try_into().ok());
+    Ok(Head { name, id, changes })
 }
 
 /// Returns the value of every occurrence of a top-level key. A value that is not a scalar is empty.

@@ -26,6 +26,7 @@ use super::adopt::AdoptRefusal;
 use super::backup::BackupFailure;
 use super::cluster_file::ClusterFileError;
 use super::consent::ConsentError;
+use super::identity::OtherCluster;
 use super::init::InitError;
 use super::kubeconfig::AdminKubeconfigError;
 use super::restore::VersionMismatch;
@@ -54,6 +55,8 @@ pub(crate) enum CommandError {
     ChangesRefused(Utf8PathBuf),
     #[error(transparent)]
     Consent(#[from] ConsentError),
+    #[error(transparent)]
+    OtherCluster(Box<OtherCluster>),
     /// `down` cannot tell its cluster from the file.
     #[error(transparent)]
     NoClusterToRemove(Box<Self>),

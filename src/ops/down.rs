@@ -29,6 +29,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, Co
             let head = session.head();
             let head = head.map_err(|error| CommandError::NoClusterToRemove(Box::new(error)))?;
             session.require_consent(head.changes)?;
+            session.require_own_cluster(&head.name)?;
             session.selected_name(head.name)
         }
     };

@@ -2,6 +2,7 @@
 
 mod disk;
 mod from;
+mod name;
 
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
@@ -61,6 +62,7 @@ pub(crate) fn run(
             (template(newest_patch::for_init(), fsync), Vec::new())
         }
     };
+    let text = name::make_unique(session, &text)?;
     let written = match force {
         true => output::write(path, text),
         false => output::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())),

@@ -21,6 +21,7 @@ pub(crate) mod etcd;
 #[cfg(test)]
 mod fixture;
 mod flags;
+pub(crate) mod identity;
 pub(crate) mod image_cache;
 pub(crate) mod init;
 pub(crate) mod kubeconfig;

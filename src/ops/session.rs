@@ -25,7 +25,7 @@ use regent_store::{Caches, OnMiss};
 use regent_verify::{Checks, Operation};
 
 use super::cluster_file::{self, ClusterFile, Head};
-use super::{CommandError, LockMode, load};
+use super::{CommandError, LockMode, identity, load};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
 pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";
@@ -123,6 +123,7 @@ impl Session<'_> {
         mut file: ClusterFile,
         naming: Naming<'_>,
     ) -> Result<ClusterFile, CommandError> {
+        self.require_own_cluster(&file.plan.cluster)?;
         self.choose_patch(&mut file)?;
         self.name_servers(&mut file, naming)?;
         let plan = &file.plan;
@@ -151,17 +152,23 @@ impl Session<'_> {
         if mode == LockMode::Change {
             self.require_consent(head.changes)?;
         }
-        let name = self.selected_name(head.name);
+        let name = self.selected_name(head.name.clone());
         self.require_own_lab(&name)?;
+        self.require_own_cluster(&head.name)?;
         Ok(name)
     }
 
-    /// The cluster that the command line names, for a change. Fails if the file has that name and `changes: refused`.
+    /// The cluster that the command line names, for a change. Fails if a file of that name has `changes: refused`: this
+    /// command's, or one that was applied to the cluster.
     pub(crate) fn named_cluster(&self, name: ClusterName) -> Result<ClusterName, CommandError> {
+        let paths = self.paths(&name);
+        let files = identity::applied_paths(&paths).chain([self.file.clone()]);
         // Reading a pipe or a terminal could block.
-        let head = self.file.is_file().then(|| self.head().ok()).flatten();
-        if let Some(head) = head.filter(|head| head.name == name) {
-            self.require_consent(head.changes)?;
+        for file in files.filter(|file| file.is_file() && !self.twin) {
+            let head = cluster_file::head(&file);
+            if head.is_ok_and(|head| head.name == name && !head.changes.is_allowed()) {
+                return Err(CommandError::ChangesRefused(file));
+            }
         }
         Ok(self.selected_name(name))
     }

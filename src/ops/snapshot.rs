@@ -39,11 +39,13 @@ pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant,
     let left = "the snapshot is intact; run `regent snapshot restore` again, or `regent up` if the nodes have begun to start";
     session.require_root()?;
     let paths = session.own_paths(LockMode::Change)?;
+    require_own_snapshot(session, &paths, name)?;
     let (lab, plan, image) = {
         let (paths, store) = (paths.clone(), session.store.clone());
         let (name, events) = (name.clone(), session.events.clone());
         session.blocking(left, move || put_back(&paths, &store, &name, &events))??
     };
+    session.note_applied_file(&paths)?;
     session.frontend.record_events(&paths.events());
     session.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
         Ok(session.or_interrupt(left, resume(&site, &image)).await??)
@@ -59,7 +61,18 @@ pub(crate) fn list(session: &Session) -> Result<(Vec<Snapshot>, Vec<LabError>), 
 pub(crate) fn remove(session: &Session, name: &SnapshotName) -> Result<(), CommandError> {
     session.require_root()?;
     let paths = session.own_paths(LockMode::Look)?;
+    require_own_snapshot(session, &paths, name)?;
     Ok(Snapshot::remove(&paths, name)?)
+}
+
+/// Snapshots outlast their lab, whose name another file may have taken since.
+fn require_own_snapshot(
+    session: &Session,
+    paths: &LabPaths,
+    name: &SnapshotName,
+) -> Result<(), CommandError> {
+    let saved = LabPaths::new(&Snapshot::path(paths, name), paths.cluster());
+    session.require_described(&saved)
 }
 
 /// Saves a snapshot with all nodes paused, so that it shows one moment. Returns it, and the length of the pause.

@@ -163,7 +163,10 @@ impl<'a> Up<'a> {
         let consent = (self.progress(), &self.overrides);
         match limits::screen_up(self.session, &self.paths, &self.plan, consent, self.dry_run)? {
             Screened::Proceed => Ok(None),
-            Screened::Unchanged => self.grant_access(false).map(Some),
+            Screened::Unchanged => {
+                self.session.note_applied_file(&self.paths)?;
+                self.grant_access(false).map(Some)
+            }
             Screened::Refused(refusals) if self.dry_run => Ok(Some(Outcome::Preview(Preview {
                 rounds: Vec::new(),
                 refusals,
@@ -302,6 +305,8 @@ pub(crate) fn apply(
     if plan.connect.remote().is_none() {
         session.warn_of_emulation(&plan, &image)?;
     }
+    // Another file may have created a lab of this name during the build.
+    session.require_described(paths)?;
     session.frontend.record_events(&paths.events());
     let lab = {
         let (plan, image, events) = (plan.clone(), image.clone(), session.events.clone());
@@ -310,6 +315,7 @@ pub(crate) fn apply(
             ops::enter(&paths, &store, &plan, &image, &events)
         })??
     };
+    session.note_applied_file(paths)?;
     HostProxy::record(paths, &plan, &session.events)?;
     let parts = image.parts.clone();
     session.on_lab(Arc::new(lab), plan, parts, async |mut site| {

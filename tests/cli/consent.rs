@@ -3,7 +3,7 @@
 use regent_infra::fault::Fault;
 use regent_testing::assert_contains;
 
-use super::stored_cluster::{ADOPTED, CONTAINER_NODES, HOST_NODES, LAB, StoredCluster};
+use crate::stored_cluster::{ADOPTED, CONTAINER_NODES, HOST_NODES, LAB, StoredCluster};
 use crate::{code, stderr, stdout};
 
 #[track_caller]

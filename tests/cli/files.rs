@@ -122,7 +122,8 @@ fn a_missing_file_suggests_init() {
 #[test]
 fn a_missing_lab_suggests_up() {
     let scratch = scratch();
-    regent(scratch.path(), &["init"]);
+    let file = "apiVersion: regent/v1\nname: demo\n";
+    fs::write(scratch.path().join("cluster.yaml"), file).unwrap();
     for args in [
         &["status"][..],
         &["exec", "--", "true"],

@@ -3,8 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backups;
+mod consent;
 mod files;
 mod flags;
+mod same_name;
+mod stored_cluster;
 mod streams;
 mod verify;
 

@@ -15,7 +15,8 @@ pub(crate) const CONTAINER_NODES: &str = "servers";
 pub(crate) const ADOPTED: &str = "adopted";
 
 /// `ssh -G` only prints the configuration.
-const SSH: &str = "#!/bin/sh\ncase \" $* \" in *' -G '*) exit ;; esac\ntouch \"$0-was-called\"\nexit 255\n";
+const SSH: &str =
+    "#!/bin/sh\ncase \" $* \" in *' -G '*) exit ;; esac\ntouch \"$0-was-called\"\nexit 255\n";
 
 pub(crate) struct StoredCluster {
     root: tempfile::TempDir,

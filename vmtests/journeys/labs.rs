@@ -120,6 +120,7 @@ pub fn recovery() -> Vec<Journey> {
             Fixture(basics::two_masters_come_up),
             Long(commands::damaged_state_files_are_named_and_kept),
             Long(commands::an_unsupported_change_is_refused_by_its_key),
+            Long(commands::only_its_own_file_acts_on_a_lab),
             Long(commands::commands_work_with_a_file_that_is_ahead),
             Long(commands::a_verification_holds_the_lab_until_sighup),
             Release(commands::sigterm_reverts_a_verifications_fault),

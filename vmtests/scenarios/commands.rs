@@ -50,6 +50,18 @@ pub fn an_unsupported_change_is_refused_by_its_key(lab: &Lab) -> Result {
     )
 }
 
+/// `up` has noted the lab's file. A copy of it works, and a different file of the same name does not.
+pub fn only_its_own_file_acts_on_a_lab(lab: &Lab) -> Result {
+    lab.put("checkout/cluster.yaml", lab.text()?)?;
+    lab.put("other/cluster.yaml", lab.text()? + "drainTimeout: 9s\n")?;
+    for command in ["down", "up"] {
+        let line = format!("-f other/cluster.yaml {command}");
+        lab.refuses(&line, USAGE, &["does not describe", lab.file().as_str()])?;
+    }
+    equal(&lab.json("-f checkout/cluster.yaml up")?["up"], "unchanged")?;
+    lab.is_unchanged()
+}
+
 /// When `cluster.yaml` has an extra node, commands still work on the running cluster and report the difference.
 pub fn commands_work_with_a_file_that_is_ahead(lab: &Lab) -> Result {
     lab.edit_into("more.yaml", "workers: {count: 1}", "workers: {count: 2}")?;

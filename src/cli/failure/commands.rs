@@ -13,6 +13,7 @@ use crate::ops::adopt::AdoptRefusal;
 use crate::ops::backup::BackupFailure;
 use crate::ops::cluster_file::ClusterFileError;
 use crate::ops::consent::ConsentError;
+use crate::ops::identity::{Mismatch, OtherCluster};
 use crate::ops::init::{InitError, NOTHING_WRITTEN};
 use crate::ops::referenced_files::ReferencedFileError;
 use crate::ops::restore::VersionMismatch;
@@ -60,6 +61,7 @@ impl From<CommandError> for Failure {
                 Self::usage(error).hint(hint)
             }
             CommandError::Consent(error) => error.into(),
+            CommandError::OtherCluster(error) => (*error).into(),
             CommandError::NoClusterToRemove(error) => Self::from(*error)
                 .hint("`regent down --name CLUSTER` removes a cluster without its file"),
             CommandError::Power(error) => error.into(),
@@ -159,6 +161,24 @@ impl From<ConsentError> for Failure {
         let (ConsentError::Missing { cluster, .. } | ConsentError::OtherName(cluster)) = &error;
         let hint = format!("nothing was changed; to confirm, add --i-know-this-is {cluster}");
         Self::usage(error).hint(hint)
+    }
+}
+
+impl From<OtherCluster> for Failure {
+    fn from(error: OtherCluster) -> Self {
+        let rename = "nothing was changed; for a cluster of its own, give this file another `name`";
+        let mut hints = vec![rename.to_owned()];
+        let (cluster, its_file) = (&error.cluster, error.its_file.iter());
+        hints.extend(its_file.map(|path| format!("`{cluster}` was last applied from {path}")));
+        hints.push(match &error.its_id {
+            Some(id) if error.mismatch != Mismatch::NoCommonServer => {
+                format!("if this file is meant for that cluster, write `id: {id}` into it")
+            }
+            _ => format!(
+                "if this file is to replace that cluster, first run `regent down --name {cluster}`"
+            ),
+        });
+        Self::usage(error).with_hints(hints)
     }
 }
 

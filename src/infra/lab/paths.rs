@@ -65,6 +65,11 @@ impl LabPaths {
         self.root.join("entered-in.json")
     }
 
+    /// What identifies the cluster files that were applied to the lab (JSON).
+    pub fn applied_files(&self) -> Utf8PathBuf {
+        self.root.join("applied-files.json")
+    }
+
     /// Exists from the start of `regent stop` until the lab is entered again.
     pub(super) fn stopped(&self) -> Utf8PathBuf {
         self.root.join("stopped")
@@ -161,6 +166,7 @@ impl LabPaths {
             self.secrets(),
             self.record(),
             self.entered_in(),
+            self.applied_files(),
             self.stopped(),
             self.lock_below(),
             self.kubeconfig(),

@@ -187,6 +187,16 @@ pub(super) fn optional<T: 'static>(
     Rule::scalar(schema, move |scalar| parse(scalar.text).map(Some))
 }
 
+/// The digits that tell a cluster from another of its name.
+pub(super) fn cluster_id() -> Rule<Option<name::LabId>> {
+    optional("3f2a9c1b7d4e48a6b05c91e2d7f3a864", |text| {
+        text.to_owned().try_into().map_err(|_| {
+            ValueError::new(format!("`{text}` is not 32 hexadecimal digits"))
+                .hint("`openssl rand -hex 16` prints new ones")
+        })
+    })
+}
+
 /// An amount of memory of at least `least`.
 pub(super) fn at_least(least: Memory) -> Rule<Memory> {
     let mut rule = Rule::scalar(Memory::schema(), move |scalar| {

@@ -27,15 +27,15 @@ use super::node_labels::{NodeLabels, labels_by_node};
 use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
-    at_least, cluster_name, cpus, directory, ipv4_range, nested, optional, optional_word, switch,
-    timeout, whole, word,
+    at_least, cluster_id, cluster_name, cpus, directory, ipv4_range, nested, optional,
+    optional_word, switch, timeout, whole, word,
 };
 use super::section::{Key, section};
 use super::source::DownloadsSpec;
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
 use super::version::{KubernetesVersion, version};
-use crate::name::{ClusterName, NodeName};
+use crate::name::{ClusterName, LabId, NodeName};
 
 /// The maximum number of control-plane nodes. etcd advises at most 7; the address layout reserves 9.
 pub(super) const MAX_CONTROL_PLANE: u8 = 9;
@@ -51,6 +51,9 @@ section! {
             word().required("begin the file with `apiVersion: regent/v1`");
         /// The name of the cluster and its lab: at most 20 lower-case letters, digits and `-`.
         name "name": ClusterName = name, cluster_name().required("name the cluster, such as `name: demo`");
+        /// 32 hexadecimal digits that tell this cluster from another of the same name, in whichever directory the file is.
+        /// `regent init` draws them for a lab. A cluster on servers is recognised by its servers.
+        id "id": Option<LabId> = None, cluster_id(), omit "Option::is_none";
         /// The Kubernetes version of every node: any patch release of 1.31 or later. A minor version stands for the
         /// patch release that `regent.lock` pins, or else a built-in one. An adopted cluster may be older; regent then
         /// only observes it and backs it up.
