@@ -5,11 +5,11 @@
 # The timers of kubeadm's guide and Kubernetes' defaults. matrix.yaml has the same faults with `tuning: fast`.
 - faults: [power-cut, kill]
   targets: [etcd-leader]
-  twin: {loadBalancer.tuning: kubeadm-docs}
+  twin: {loadBalancer.tuning: kubeadm-docs, podFailover: stock}
   expect: returns
 - faults: [power-cut]
   targets: [etcd-follower]
-  twin: {loadBalancer.tuning: kubeadm-docs}
+  twin: {loadBalancer.tuning: kubeadm-docs, podFailover: stock}
   expect: returns
 
 # A third control-plane node joins. Until it has, etcd needs both of its members.

@@ -114,7 +114,7 @@ loadBalancer:
   # `fastest` fails over in half a second, and `fast` within 2 seconds. `kubeadm-docs` follows kubeadm's guide.
   tuning: fastest
 
-# Pods leave a lost node after 30 seconds. With `stock` they do after Kubernetes' six minutes.
+# Pods leave a lost node after 30 seconds. With `stock`, the default on servers, they do after Kubernetes' six minutes.
 # podFailover: fast
 
 # The three ranges must not overlap. Each node gets an address from cidr and a /24 from podSubnet.

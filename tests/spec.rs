@@ -233,7 +233,7 @@ fn every_key_sets_only_its_own_value() {
 fn budget_defaults_follow_the_tuning() {
     let page = config::reference_markdown();
     let (_, stock) = page
-        .split_once("With `tuning: kubeadm-docs` the defaults are ")
+        .split_once("With `tuning: kubeadm-docs` and `podFailover: stock` the defaults are ")
         .unwrap();
     let mut stock: BTreeMap<_, _> = stock
         .trim_end()
@@ -246,6 +246,7 @@ fn budget_defaults_follow_the_tuning() {
         "apiVersion": "regent/v1",
         "name": "demo",
         "loadBalancer": {"tuning": "kubeadm-docs"},
+        "podFailover": "stock",
         "budgets": {"watchGap": "7s"},
     }));
     assert_eq!(stock.len(), 12);

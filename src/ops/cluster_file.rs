@@ -19,6 +19,8 @@ use regent_model::plan::{KUBERNETES, Plan};
 
 use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
 
+pub(super) const POD_FAILOVER: &str = "podFailover";
+
 /// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
 
@@ -112,7 +114,8 @@ impl ClusterFile {
         Self::read_with(path, machine, auto, &Overrides::new(), false)
     }
 
-    fn read_with(
+    /// Reads the file with overrides, and if `whole` also the manifests, patches and image archives that it names.
+    pub(super) fn read_with(
         path: &Utf8Path,
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
@@ -191,6 +194,8 @@ pub struct Head {
     pub id: Option<LabId>,
     /// Whether commands may change it.
     pub changes: Consent,
+    /// Whether the file has the key `podFailover`.
+    pub has_pod_failover: bool,
 }
 
 /// Reads a file's [`Head`].
@@ -215,7 +220,12 @@ pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     };
     let id = top_level_values(&text, "id").pop();
     let id = id.and_then(|id| id.try_into().ok());
-    Ok(Head { name, id, changes })
+    Ok(Head {
+        name,
+        id,
+        changes,
+        has_pod_failover: !top_level_values(&text, POD_FAILOVER).is_empty(),
+    })
 }
 
 /// Returns the value of every occurrence of a top-level key. A value that is not a scalar is empty.

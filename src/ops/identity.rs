@@ -6,13 +6,13 @@ use std::time::SystemTime;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::lab::{LabPaths, Record};
-use regent_model::config::{Machine, MachineAddress};
+use regent_model::config::MachineAddress;
 use regent_model::file;
 use regent_model::name::{ClusterName, LabId};
 use regent_model::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 
-use super::cluster_file::{self, ANY_DRIVER, ClusterFile};
+use super::cluster_file::{self, ANY_DRIVER};
 use super::{CommandError, Session};
 
 /// The file has the name of a cluster that it does not describe.
@@ -211,7 +211,7 @@ impl Session<'_> {
             return Ok(());
         };
         let head = self.head()?;
-        let parsed = ClusterFile::read_alone(&self.file, &Machine::default(), |_| Ok(ANY_DRIVER));
+        let parsed = self.parse_alone(|_| Ok(ANY_DRIVER));
         let servers = match parsed {
             // A twin is a lab, whatever its file lists.
             _ if head.name != *paths.cluster() => Some(Vec::new()),

@@ -17,14 +17,17 @@ pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
 pub(crate) use servers::Naming;
 
-use regent_model::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
+use regent_infra::lab::{LabError, Record};
+use regent_model::config::{
+    Consent, Diagnostics, DriverDecision, KubernetesVersion, Limit, Machine, Overrides,
+};
 use regent_model::event::Events;
 use regent_model::name::ClusterName;
 use regent_model::plan::{KUBERNETES, Plan, derive};
 use regent_store::{Caches, OnMiss};
 use regent_verify::{Checks, Operation};
 
-use super::cluster_file::{self, ClusterFile, Head};
+use super::cluster_file::{self, ClusterFile, ClusterFileError, Head, POD_FAILOVER};
 use super::{CommandError, LockMode, identity, load};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
@@ -103,7 +106,8 @@ impl Session<'_> {
         version: Option<KubernetesVersion>,
     ) -> Result<ClusterFile, CommandError> {
         let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
-        let overrides = version.into_iter().collect();
+        let mut overrides = self.kept_values();
+        overrides.extend(version);
         let auto = |cluster: &_| self.auto_driver(cluster);
         let file = ClusterFile::overridden(&self.file, machine, auto, &overrides)?;
         self.select(file, naming)
@@ -112,8 +116,32 @@ impl Session<'_> {
     /// Reads `cluster.yaml` without the manifests, patches and archives that it names.
     pub(crate) fn read_file_alone(&self) -> Result<ClusterFile, CommandError> {
         let auto = |cluster: &_| self.auto_driver(cluster);
-        let file = ClusterFile::read_alone(&self.file, &Machine::default(), auto)?;
+        let file = self.parse_alone(auto)?;
         self.select(file, Naming::default())
+    }
+
+    /// Parses `cluster.yaml` alone, with the values that its cluster keeps. `auto` selects the driver.
+    pub(super) fn parse_alone(
+        &self,
+        auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
+    ) -> Result<ClusterFile, ClusterFileError> {
+        let kept = self.kept_values();
+        ClusterFile::read_with(&self.file, &Machine::default(), auto, &kept, false)
+    }
+
+    /// The values that an existing cluster keeps if its file omits their keys, since defaults are for new clusters. They
+    /// go into the file as it is read, so that its budgets and checks follow them.
+    pub(super) fn kept_values(&self) -> Overrides {
+        let pod_failover = || {
+            let name = self.head().ok().filter(|it| !it.has_pod_failover)?.name;
+            let of_twin = self.twin.then(|| self.paths(&name.twin()));
+            let labs = [of_twin, self.lab_of_caller(&name), Some(self.paths(&name))];
+            let mut labs = labs.into_iter().flatten();
+            let record = labs.find_map(|paths| Record::read(&paths).ok().flatten())?;
+            let kept = record.running()?.timers().pod_failover;
+            Some((POD_FAILOVER.to_owned(), kept.to_string()))
+        };
+        pod_failover().into_iter().collect()
     }
 
     /// Chooses the file's patch release and its nodes' names, puts its binary caches to use, adds the images from `regent load`, and

@@ -6,6 +6,7 @@ mod backups;
 mod consent;
 mod files;
 mod flags;
+mod pod_failover;
 mod same_name;
 mod stored_cluster;
 mod streams;

@@ -82,16 +82,6 @@ pub enum Tuning {
     Fastest,
 }
 
-impl Tuning {
-    /// The pod failover that a file has `named`, or else the one that this tuning implies.
-    pub(crate) fn pod_failover(self, named: Option<PodFailover>) -> PodFailover {
-        named.unwrap_or(match self {
-            Self::Fast | Self::Fastest => PodFailover::Fast,
-            Self::KubeadmDocs => PodFailover::Stock,
-        })
-    }
-}
-
 words!(Tuning, "a tuning", "fast" => Self::Fast, "fastest" => Self::Fastest, "kubeadm-docs" => Self::KubeadmDocs);
 
 /// The timers that decide how soon pods leave a lost node, and how soon a crashed container restarts.

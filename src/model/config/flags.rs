@@ -266,8 +266,7 @@ const TIMERS: [&str; 4] = [
 
 /// Refuses flags that another key controls, and an encryption configuration that nothing would put on the nodes.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let has_fast_pods =
-        spec.load_balancer.tuning.pod_failover(spec.pod_failover) == super::PodFailover::Fast;
+    let has_fast_pods = spec.effective_pod_failover() == super::PodFailover::Fast;
     let why_not = |flag: &str| {
         let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
         if TIMERS.contains(&flag) && has_fast_pods {

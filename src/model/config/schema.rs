@@ -77,7 +77,7 @@ pub fn reference_markdown() -> String {
     let _ = writeln!(
         page,
         "\n`podFailover` decides the defaults of `clusterDnsSilence`, `podServiceSilence`, `podsElsewhere`, `nodeReady` and \
-         `nodeServing`. With `tuning: kubeadm-docs` the defaults are {}.",
+         `nodeServing`. With `tuning: kubeadm-docs` and `podFailover: stock` the defaults are {}.",
         stock.join(", ")
     );
     page

@@ -95,7 +95,8 @@ section! {
         /// The layer-4 load balancers in front of the API servers.
         load_balancer "loadBalancer": LoadBalancerSpec = LoadBalancerSpec::defaults(), nested();
         /// How soon pods leave a lost node: after about 30 s with `fast`, or after Kubernetes' six minutes with `stock`.
-        /// The default is `stock` with `loadBalancer.tuning: kubeadm-docs`, and otherwise `fast`. A change recreates no node.
+        /// Without this key, a new cluster gets `stock` on servers and `fast` in a lab, and an existing cluster keeps what it
+        /// has. A change recreates no node.
         pod_failover "podFailover": Option<PodFailover> = None, optional_word(), omit "Option::is_none";
         /// Address ranges, DNS and the CNI plugin.
         network "network": NetworkSpec = NetworkSpec::defaults(), nested(), write "dual_stack::write";
@@ -146,7 +147,18 @@ section! {
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
         /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast` and `fastest`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
-            from |spec| Budgets::of(spec.load_balancer.tuning).with_pod_failover(spec.pod_failover);
+            from |spec| Budgets::of(spec.load_balancer.tuning).with_pod_failover(Some(spec.effective_pod_failover()));
+    }
+}
+
+impl ClusterSpec {
+    /// The file's `podFailover`, or the default for a new cluster. On servers a short outage of the network must not cost
+    /// pods their `emptyDir`, or make a single replica run twice.
+    pub(crate) fn effective_pod_failover(&self) -> PodFailover {
+        self.pod_failover.unwrap_or(match self.on_machines() {
+            true => PodFailover::Stock,
+            false => PodFailover::Fast,
+        })
     }
 }
 
@@ -298,8 +310,8 @@ section! {
         cpus "cpus": u8 = 1, cpus(1..=64);
         /// How soon the API serves again after a control-plane node is lost. `fast` uses regent's measured settings for
         /// haproxy. `fastest` also shortens etcd's elections and the controllers' leases, and takes a dead API server out
-        /// of the `kubernetes` Service. `kubeadm-docs` uses the example in kubeadm's high availability guide. It also
-        /// decides the default of `podFailover`. A change recreates no node.
+        /// of the `kubernetes` Service. `kubeadm-docs` uses the example in kubeadm's high availability guide.
+        /// A change recreates no node.
         tuning "tuning": Tuning = Tuning::default(), word();
     }
 }

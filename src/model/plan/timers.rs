@@ -95,9 +95,14 @@ impl Plan {
     /// Returns the plan's timers.
     #[doc(hidden)]
     pub fn timers(&self) -> Timers {
+        // A stored plan may lack it. Its cluster then got the timers that go with its tuning.
+        let of_tuning = match self.tuning {
+            Tuning::Fast | Tuning::Fastest => PodFailover::Fast,
+            Tuning::KubeadmDocs => PodFailover::Stock,
+        };
         Timers {
             tuning: self.tuning,
-            pod_failover: self.tuning.pod_failover(self.pod_failover),
+            pod_failover: self.pod_failover.unwrap_or(of_tuning),
         }
     }
 

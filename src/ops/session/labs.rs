@@ -3,7 +3,7 @@
 use camino::Utf8PathBuf;
 use regent_infra::host_checks::{self, Guests};
 use regent_infra::lab::{Lab, LabError, LabPaths, Record};
-use regent_model::config::{Driver, DriverDecision, Machine, Tuning};
+use regent_model::config::{Driver, DriverDecision, Tuning};
 use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
 use regent_model::plan::render::libvirt::Accelerator;
@@ -57,7 +57,7 @@ impl Session<'_> {
             None => error.into(),
         })?;
         let auto = |_: &ClusterName| Ok(existing_driver(opened.plan.driver));
-        let differs = match ClusterFile::read_alone(&self.file, &Machine::default(), auto) {
+        let differs = match self.parse_alone(auto) {
             Ok(file) => match self.select(file, Naming::default()) {
                 Ok(ClusterFile { plan: wanted, .. }) => {
                     opened.plan.take_command_options(&wanted);

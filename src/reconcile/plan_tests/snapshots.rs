@@ -138,6 +138,7 @@ fn load_balancers_on_the_control_plane() {
 fn stock_timers() {
     let mut stock = spec(3, 2);
     stock.load_balancer.tuning = Tuning::KubeadmDocs;
+    stock.pod_failover = Some(regent_model::config::PodFailover::Stock);
     review("kubeadm-docs-3+2", &plan(&stock));
 }
 

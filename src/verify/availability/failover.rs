@@ -1,7 +1,7 @@
 //! Says how long the loss of a control-plane node interrupts clients with the plan's timers.
 
 use regent_infra::host_checks::{Finding, doubtful, finding, fine};
-use regent_model::config::{Endpoint, PodFailover, Tuning};
+use regent_model::config::{Endpoint, Tuning};
 use regent_model::plan::Plan;
 
 /// In seconds, as measured with `tuning: kubeadm-docs`, and with an external etcd (`docs/reference/tuning.md`).
@@ -27,20 +27,12 @@ pub fn examine_failover(plan: &Plan) -> Option<Finding> {
             "{election}; the external load balancer's timers come on top, and `regent verify` measures them"
         )),
         Tuning::Fast | Tuning::Fastest => fine(election),
-        Tuning::KubeadmDocs => {
-            let keeps_pods = match plan.pod_failover {
-                None => format!(" and `podFailover: {}`", PodFailover::Stock),
-                Some(_) => String::new(),
-            };
-            doubtful(
-                format!(
-                    "the loss of a control-plane node interrupts clients for about {SLOW_OUTAGE} s, because haproxy has the timers of kubeadm's guide"
-                ),
-                format!(
-                    "set `loadBalancer.tuning: fast`{keeps_pods} in cluster.yaml, and run `regent up`, which only reloads haproxy"
-                ),
-            )
-        }
+        Tuning::KubeadmDocs => doubtful(
+            format!(
+                "the loss of a control-plane node interrupts clients for about {SLOW_OUTAGE} s, because haproxy has the timers of kubeadm's guide"
+            ),
+            "set `loadBalancer.tuning: fast` in cluster.yaml, and run `regent up`, which only reloads haproxy",
+        ),
     };
     Some(finding("failover", state))
 }
@@ -78,7 +70,7 @@ mod tests {
         };
         assert!(what.contains("about 11 s"), "{what}");
         assert!(
-            mend.contains("`loadBalancer.tuning: fast` and `podFailover: stock`"),
+            mend.contains("`loadBalancer.tuning: fast` in cluster.yaml"),
             "{mend}"
         );
     }

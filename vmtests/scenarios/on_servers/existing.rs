@@ -211,7 +211,7 @@ pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
     let (pods, stock) = (servers.run(PODS)?, servers.text()?);
     let short = stock
         .replace(TUNINGS[1], "\n  tuning: fastest\n")
-        .replace("\npodFailover: stock\n", "\n");
+        .replace("\npodFailover: stock\n", "\npodFailover: fast\n");
     for (file, count) in [(short, "3\n"), (stock, "0\n")] {
         servers.put("cluster.yaml", file)?;
         let verdict = servers.keeps_serving(&under_load(servers, "up")?)?;

@@ -102,7 +102,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, files: ReferencedFiles) -> Plan 
         upgrade: spec.upgrade.strategy,
         endpoint: control_plane.endpoint,
         tuning: spec.load_balancer.tuning,
-        pod_failover: spec.pod_failover,
+        pod_failover: Some(spec.effective_pod_failover()),
         certificates: spec.certificates,
         driver,
         slowdown: spec.hypervisor.slowdown,
