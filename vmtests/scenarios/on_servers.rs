@@ -93,8 +93,7 @@ fn remove_the_first(servers: &Servers) -> Result {
 
 /// The start of a `verify` line that confirms the cluster's name.
 fn verify(servers: &Servers) -> Result<String> {
-    let name = servers.shell("sed -n 's/^name: //p' cluster.yaml")?;
-    Ok(format!("verify --i-know-this-is {}", name.trim()))
+    servers.confirmed("verify")
 }
 
 /// The `verify` line that runs `regent LINE` under load. The budget is wide because servers that unpack images share two
@@ -164,7 +163,7 @@ fn doctor_names(servers: &Servers, phrases: &[&str]) -> Result {
     eventually_within(SETTLED, || contains_all(findings(servers)?, phrases))
 }
 
-/// Checks that `down` requires the cluster's name once its last adopted node has left, and deletes the cluster.
+/// Checks that `down` requires the cluster's name, and then deletes the cluster.
 fn down_needs_the_name(servers: &Servers) -> Result {
     let consent = format!("--i-know-this-is {}", servers.workspace().name());
     servers.refuses("down", USAGE, &[&consent])?;

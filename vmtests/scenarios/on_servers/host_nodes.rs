@@ -218,7 +218,7 @@ pub fn down_keeps_only_the_backups(servers: &Servers) -> Result {
         1,
         "systemctl start regent-backup; ls /var/lib/regent/backups/*.age",
     )?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     equal(servers.on(2, CONTAINERD)?, servers.shell("cat containerd")?)?;
     servers.on(1, "ls /var/lib/regent/backups/*.age")?;
     servers.on_all("rm -rf /var/lib/regent/backups")?;
@@ -254,7 +254,7 @@ pub fn a_named_endpoint_follows_dns(servers: &Servers) -> Result {
         "kubectl --kubeconfig /etc/kubernetes/kubelet.conf --request-timeout 10s get node server3",
     )?;
     change("delete", new)?;
-    servers.run("down")?;
+    servers.run_confirmed("down")?;
     servers.are_as_before()
 }
 
@@ -288,7 +288,7 @@ pub fn one_server_is_described(workspace: &Workspace) -> Result<Servers> {
 fn down_undoes(servers: &Servers, points: &[String]) -> Result {
     for point in points {
         servers.dies_at("up", point)?;
-        servers.run("down")?;
+        servers.run_confirmed("down")?;
         servers
             .are_as_before()
             .map_err(|error| format!("after a kill at {point}: {error}"))?;
@@ -324,7 +324,10 @@ kubeadm init phase certs ca $version
 kubeadm init phase kubeconfig kubelet $version
 ";
     servers.on(1, JOINS_ANOTHER_CLUSTER)?;
-    contains(servers.run_verbosely("down")?, "joined another cluster")?;
+    contains(
+        servers.run_verbosely(&servers.confirmed("down")?)?,
+        "joined another cluster",
+    )?;
     servers.on(1, "ls /usr/bin/kubelet /etc/kubernetes/pki/ca.key")?;
 
     servers.edit("\nname: ", "\nname: second-")?;
@@ -336,5 +339,5 @@ kubeadm init phase kubeconfig kubelet $version
         "kubectl version --client; sh /var/lib/regent-node/host.sh uninstall",
     )?;
     servers.are_as_before()?;
-    servers.run("down").map(drop)
+    servers.run_confirmed("down").map(drop)
 }
