@@ -145,7 +145,8 @@ section! {
         /// and after the fault. They apply at once, without `regent up`.
         checks "checks": Vec<CheckSpec> = Vec::new(), checks(), omit "Vec::is_empty";
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
-        /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast` and `fastest`.
+        /// such as `500ms`, `1.5s` or `1m30s`. They apply at once, without `regent up`. The defaults follow the running
+        /// cluster's timers; those shown are for `tuning: fast` and `fastest`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
             from |spec| Budgets::of(spec.load_balancer.tuning).with_pod_failover(Some(spec.effective_pod_failover()));
     }
