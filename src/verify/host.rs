@@ -13,8 +13,8 @@ pub(crate) use monitor::Monitor;
 /// The CPU pressure from which the host counts as stalled.
 const STALLING_PRESSURE: f64 = 0.75;
 
-/// The share of the CPUs from which other processes count as a cause of that pressure. regent itself and the kernel
-/// took up to 0.12 beside a lab that saturated two cores, and busy loops beside a booting node at least 0.26.
+/// The share of the CPUs from which other processes count as a cause of that pressure. On an otherwise idle host,
+/// they averaged up to 0.16 beside a lab that saturated two cores. Busy loops beside a booting node took at least 0.26.
 const STALLING_OTHERS: f64 = 0.2;
 
 /// The stolen share that stalls it. A shared host that is half idle often shows 20 %, and its cluster does not suffer.
