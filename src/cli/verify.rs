@@ -29,9 +29,9 @@ pub(super) const DEFAULT_BUDGET: &str = "2s";
 /// measures a command instead of a fault. Each run leaves its evidence and an HTML report. `--verbose` also prints the
 /// observations as they happen, and all measurements.
 ///
-/// The exit code is 0 for `pass`, and 1 for `fail` or `void`. A run fails if it exceeds a budget or breaks an invariant.
-/// It is void if it proves nothing: the fault did not take effect, the load was too low, the cluster was already
-/// unhealthy, or this machine was overloaded just when a budget was exceeded.
+/// The exit code is 0 for `pass`, and 1 for `fail` or `void`. A run fails if it exceeds a budget, breaks an invariant,
+/// or ends while a node or Service is down. It is void if it proves nothing: the fault did not take effect, the load was
+/// too low, the cluster was already unhealthy, or other work on this machine slowed the cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
