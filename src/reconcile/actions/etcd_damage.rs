@@ -110,8 +110,12 @@ impl Starts {
     /// Whether so many members have crashed that the others are no majority, and none is still loading its data.
     pub(crate) fn rule_out_quorum(&self) -> bool {
         let crashed = self.0.keys().filter_map(|node| self.crash(node)).count();
-        let is_loading = self.0.values().any(|start| *start == Start::Pending);
-        crashed > 0 && crashed * 2 >= self.0.len() && !is_loading
+        crashed > 0 && crashed * 2 >= self.0.len() && !self.is_loading()
+    }
+
+    /// Whether a member has neither loaded its data nor crashed yet.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.0.values().any(|start| *start == Start::Pending)
     }
 
     /// Checks every member's database.

@@ -1,11 +1,13 @@
 //! What `up` would do, without doing it.
 
 use std::fmt;
+use std::time::Duration;
 
 use regent_infra::site::Site;
 use regent_model::event::by_cause;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan, difference};
+use regent_model::wait::Wait;
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
@@ -162,7 +164,12 @@ async fn foresee_failed_wait(site: &Site, observed: &mut ObservedState) {
     let has_data = |node: &NodeName| observed.guest(node).is_some_and(|it| it.kubeadm.data);
     let members = site.plan.etcd_nodes().map(|node| node.name.clone());
     let holders: Vec<_> = members.filter(has_data).collect();
-    let starts = Starts::observe(site, &observed.etcd, &holders).await;
+    // A crashing member looks as if it were loading for a moment after each restart.
+    let wait = Wait::new(Duration::from_secs(5), Duration::from_millis(500));
+    let mut starts = Starts::observe(site, &observed.etcd, &holders).await;
+    while starts.is_loading() && wait.again().await {
+        starts = Starts::observe(site, &observed.etcd, &holders).await;
+    }
     if starts.rule_out_quorum() {
         observed.etcd.disks = starts.check_disks(site).await;
         observed.run.waited = true;
