@@ -85,7 +85,7 @@ pub fn release_checks() -> Vec<Journey> {
             Release(versions::a_labs_upgrade_that_would_not_start_is_refused),
             Release(versions::a_version_that_does_not_start_is_rolled_back),
         },
-        journey! { "released-upgrade", 5 minutes, Sequential,
+        journey! { "old-upgrade", 5 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Release(health::one_up_repairs_the_logs_after_an_upgrade_by_221c9aa5),
         },
