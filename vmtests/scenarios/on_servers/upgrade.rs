@@ -211,8 +211,11 @@ pub fn adopted_nodes_get_the_files_images(servers: &Servers) -> Result {
 pub fn a_kubelet_that_is_ahead_of_the_control_plane_is_a_finding(servers: &Servers) -> Result {
     servers.upgrade_packages(1, VERSION)?;
     let skew = format!("does not support the newer kubelet {VERSION} on server1");
-    eventually_within(RECOVERED, || contains(servers.run("status")?, &skew))?;
-    servers.refuses("doctor --cluster", 1, &[&skew]).map(drop)
+    // The new kubelet restarts the static pods.
+    eventually_within(RECOVERED, || {
+        contains(servers.run("status")?, &skew)?;
+        servers.refuses("doctor --cluster", 1, &[&skew]).map(drop)
+    })
 }
 
 /// regent is killed twice on the way. The owner's NodePort range and both kubelets' `maxPods` survive.
