@@ -3,9 +3,9 @@
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::{Args, Subcommand};
 use regent_infra::host::output;
+use regent_infra::host::user::PrivateListener;
 use regent_verify::{self as verify, Matrix};
 use serde_json::json;
-use tokio::net::TcpListener;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
@@ -99,8 +99,7 @@ fn serve(context: &Context, directory: Utf8PathBuf, port: u16) -> Result<Outcome
         .enable_io()
         .build()?;
     runtime.block_on(async {
-        let listener = TcpListener::bind(("127.0.0.1", port)).await;
-        let listener = listener.map_err(|error| {
+        let listener = PrivateListener::bind(port).map_err(|error| {
             Failure::operation(format!("cannot listen on localhost:{port}: {error}"))
                 .hint("choose another port with `--port`")
         })?;

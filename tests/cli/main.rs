@@ -7,6 +7,7 @@ mod consent;
 mod files;
 mod flags;
 mod pod_failover;
+mod report;
 mod same_name;
 mod stored_cluster;
 mod streams;

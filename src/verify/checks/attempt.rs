@@ -143,7 +143,7 @@ impl Attempter {
         let (mut variables, mut relays) = (Vec::new(), JoinSet::new());
         let relayed = Arc::new(Relayed::default());
         for (name, to) in &spec.forward {
-            let listener = PrivateListener::bind();
+            let listener = PrivateListener::bind(0);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| {
                 Failure::new(UNOBSERVED, format!("cannot listen on loopback: {error}"))

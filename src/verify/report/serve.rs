@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
+use regent_infra::host::user::PrivateListener;
 
 use super::runs::runs;
 
@@ -20,9 +20,9 @@ const TEXT: &str = "text/plain; charset=utf-8";
 ///
 /// # Errors
 /// When no more connections can be accepted.
-pub async fn serve(listener: TcpListener, directory: Utf8PathBuf) -> io::Result<()> {
+pub async fn serve(mut listener: PrivateListener, directory: Utf8PathBuf) -> io::Result<()> {
     loop {
-        let (stream, _) = listener.accept().await?;
+        let stream = listener.accept().await?;
         let directory = directory.clone();
         tokio::spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {

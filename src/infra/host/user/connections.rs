@@ -36,12 +36,12 @@ struct Socket {
 }
 
 impl PrivateListener {
-    /// Listens on a free port of 127.0.0.1. It needs a runtime.
+    /// Listens on a port of 127.0.0.1, or on a free one for 0. It needs a runtime.
     ///
     /// # Errors
     /// Also if the kernel cannot tell who owns a socket.
-    pub fn bind() -> io::Result<Self> {
-        let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0))?;
+    pub fn bind(port: u16) -> io::Result<Self> {
+        let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, port))?;
         listener.set_nonblocking(true)?;
         let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
         let private = Self {

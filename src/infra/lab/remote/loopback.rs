@@ -23,7 +23,7 @@ impl LoopbackRelay {
         let mut pairs = Vec::new();
         let listen = || {
             for (remote, socket) in sockets.iter().cloned() {
-                let mut listener = PrivateListener::bind()?;
+                let mut listener = PrivateListener::bind(0)?;
                 pairs.push((SocketAddr::from(remote), listener.local_addr()?));
                 tokio::spawn(async move {
                     loop {
