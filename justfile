@@ -140,6 +140,6 @@ schema:
 deny:
     cargo deny --workspace check bans licenses sources
 
-# The library's documentation
+# The documentation of the crates, for contributors
 doc:
-    cargo doc --quiet --locked --no-deps
+    cargo doc --quiet --locked --no-deps --workspace --document-private-items

@@ -3,7 +3,7 @@
 use std::fs;
 
 use clap::CommandFactory;
-use regent::cli::args::Cli;
+use regent_cli::args::Cli;
 
 #[test]
 fn help_of_every_command() {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use clap::Parser;
-use regent::cli::args::Cli;
+use regent_cli::args::Cli;
 
 /// Every Markdown file at the top level, in `docs/` and in `examples/`, with its text.
 fn pages() -> io::Result<Vec<(PathBuf, String)>> {
@@ -138,7 +138,7 @@ fn example_commands_parse() {
     assert!(checked > 50, "found only {checked} commands");
 }
 
-/// RUNBOOK-SUDO: regent refuses `sudo` for a cluster that was created without it. Only a twin always needs root.
+/// regent refuses `sudo` for a cluster that was created without it. Only a twin always needs root.
 #[test]
 fn runbooks_work_without_sudo() {
     let mut runbooks = pages().unwrap();

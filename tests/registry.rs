@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{Registries, RegistrySpec, RegistryTls};
-use regent::store::oci::{Client, Descriptor, INDEX, MANIFEST, Manifest, OciError, Reference};
+use regent_model::config::{Registries, RegistrySpec, RegistryTls};
+use regent_store::oci::{Client, Descriptor, INDEX, MANIFEST, Manifest, OciError, Reference};
 use regent_testing::registry::{Options, Registry};
 use serde_json::{Value, json};
 

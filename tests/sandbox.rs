@@ -6,8 +6,8 @@ use std::fs;
 use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::event::Events;
-use regent::store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError};
+use regent_model::event::Events;
+use regent_store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError};
 use regent_testing::skipped;
 
 /// Runs a script that writes `$1`.

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use regent_testing::write_scripts;
 
-/// DEAD-PPA
 #[test]
 fn a_dead_apt_source_leaves_the_decision_to_the_installation() {
     let home = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use insta::{Settings, assert_snapshot, glob};
-use regent::config::{self, ClusterSpec, Loaded, Machine, Memory};
+use regent_model::config::{self, ClusterSpec, Loaded, Machine, Memory};
 use serde_json::{Value, json};
 
 /// 8 GiB: the smallest machine that the default cluster is meant for.
@@ -155,7 +155,7 @@ fn every_key_sets_only_its_own_value() {
     let least = json!({"apiVersion": "regent/v1", "name": "demo"});
     let by_default = read_as(&least);
     let others: Value =
-        regent::config::yaml::from_str(&read(&root().join("tests/fixtures/every-key.yaml")))
+        regent_model::config::yaml::from_str(&read(&root().join("tests/fixtures/every-key.yaml")))
             .unwrap();
     let others = values(&others);
     for (path, other) in &others {
@@ -307,7 +307,7 @@ fn the_schema_accepts_what_regent_accepts() {
     let labels = &schema["workers"]["properties"]["labels"];
     let words = &labels["additionalProperties"]["type"];
     assert_eq!(words, &json!(["string", "number", "boolean"]));
-    let template: Value = regent::config::yaml::from_str(config::TEMPLATE).unwrap();
+    let template: Value = regent_model::config::yaml::from_str(config::TEMPLATE).unwrap();
     let template = template.as_object().unwrap().iter();
     let emptied: Vec<_> = template.filter(|(_, value)| value.is_null()).collect();
     assert!(!emptied.is_empty());

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use proptest::prelude::*;
-use regent::config::yaml;
-use regent::config::{
+use regent_model::config::yaml;
+use regent_model::config::{
     self, Budgets, CertificateMode, ClusterSpec, Connect, Diagnostics, Driver, DriverChoice, Limit,
     Machine, Memory, Severity, Tuning,
 };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// The layers, from the bottom.
-const LAYERS: [&str; 7] = [
+const LAYERS: [&str; 9] = [
     "regent-model",
     "regent-store",
     "regent-clients",
@@ -14,6 +14,8 @@ const LAYERS: [&str; 7] = [
     "regent-reconcile",
     "regent-adopt",
     "regent-verify",
+    "regent-ops",
+    "regent-cli",
 ];
 
 /// Each package that Cargo compiles for this selection, with its features.
@@ -45,7 +47,7 @@ fn the_binary_and_every_crate_s_tests_share_their_dependencies() {
     }
 }
 
-/// CANNOT-FAIL. cargo-mutants ignores a pattern that matches nothing.
+/// Cargo-mutants ignores a pattern that matches nothing.
 #[test]
 fn every_file_to_mutate_exists() {
     let quoted = include_str!("../.cargo/mutants.toml").split('"');

@@ -21,7 +21,7 @@ mod scenarios;
 
 fn main() -> std::process::ExitCode {
     keep_away_from_upstream();
-    regent::infra::host_checks::set_umask();
+    regent_infra::host_checks::set_umask();
     harness::bare_lab::Part::play().unwrap_or_else(|| runner::main(&journeys::all()))
 }
 

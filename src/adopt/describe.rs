@@ -155,7 +155,6 @@ impl Cluster {
     }
 
     /// kubeadm's `clusterName` as a name for regent. Kubespray's `cluster.local` becomes `cluster-local`.
-    #[doc(hidden)]
     pub fn name(&self) -> Option<ClusterName> {
         let own = self.text("/clusterName").unwrap_or_default().to_lowercase();
         let own = own.replace(|it: char| !it.is_ascii_alphanumeric(), "-");

@@ -34,7 +34,6 @@ pub enum Input {
 
 /// Why a file cannot be converted.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum ImportError {
     #[error("cannot read {0}")]
     Read(Utf8PathBuf, #[source] io::Error),

@@ -28,7 +28,6 @@ pub struct Inventory {
 
 /// Why an inventory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InventoryError {
     /// The file does not exist.
     #[error("the inventory {0} does not exist")]

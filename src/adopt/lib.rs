@@ -1,6 +1,4 @@
 //! Inspects an existing kubeadm cluster over SSH, and describes it as a `cluster.yaml`. Changes nothing in the cluster.
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 mod comment;
 mod describe;
@@ -26,9 +24,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
-use regent_clients::kubernetes::{Kubernetes, KubernetesError, brings_network};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, installs_cni};
 use regent_infra::node::{Node, NodeError};
-use regent_infra::server_checks::{self, LookError};
+use regent_infra::server_checks::{self, InspectionError};
 use regent_model::certificate;
 use regent_model::config::yaml;
 use regent_model::config::{Destination, KubernetesVersion, SshSpec};
@@ -98,14 +96,13 @@ pub struct Cluster {
 
 /// Why a cluster cannot be adopted.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AdoptError {
     /// The server could not be inspected.
     #[error(transparent)]
-    Look(#[from] LookError),
+    Inspection(#[from] InspectionError),
     /// The login works, but the cluster does not answer on that server.
     #[error(transparent)]
-    Silent(LookError),
+    Silent(InspectionError),
     /// No control-plane node could be inspected. Holds each node's reason.
     #[error("cannot inspect any control-plane node of the cluster: {}", .0.join("; "))]
     Closed(Vec<String>),
@@ -146,7 +143,7 @@ pub enum InspectError {
 ///
 /// # Errors
 /// When neither root nor a user with passwordless `sudo` can log in, or the server is not a control-plane node.
-pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
+pub async fn inspect_over_ssh(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
     let script = [INSPECT_SCRIPT, regent_infra::os::SCRIPT, NEEDS_SCRIPT].join("\n");
     let output = match server_checks::run(machine, None, &script).await {
@@ -174,7 +171,7 @@ pub async fn inspect(node: &Node) -> Result<Cluster, InspectError> {
 ///
 /// # Errors
 /// When the API does not answer, kubeadm did not create the cluster, or no control-plane node can be inspected.
-pub async fn find(
+pub async fn find_through_api(
     kubernetes: &Kubernetes,
     inventory: &Inventory,
 ) -> Result<(Destination, Cluster), AdoptError> {
@@ -197,7 +194,7 @@ pub async fn find(
         return Err(AdoptError::Beyond(vec![others.to_owned()]));
     }
     let pods: BTreeSet<String> = pods.into_iter().map(|pod| pod.uid).collect();
-    inspect_first_reachable(machines, &pods, look).await
+    inspect_first_reachable(machines, &pods, inspect_over_ssh).await
 }
 
 /// Inspects the servers in turn until one shows a pod with one of these UIDs. From this machine, an address may lead to
@@ -214,7 +211,7 @@ async fn inspect_first_reachable(
             Ok(_) => closed.push(format!(
                 "{machine}: from here, this address leads to a node of another cluster"
             )),
-            Err(AdoptError::Look(error @ LookError::Refused { .. })) => {
+            Err(AdoptError::Inspection(error @ InspectionError::Refused { .. })) => {
                 closed.push(error.to_string());
             }
             // The server is in another network and is no control-plane node, or it has no working kubeconfig.
@@ -233,13 +230,11 @@ async fn inspect_first_reachable(
 
 impl Cluster {
     /// Whether this is the cluster whose CA has that fingerprint.
-    #[doc(hidden)]
     pub fn has_authority(&self, fingerprint: Option<&str>) -> bool {
         fingerprint.is_some() && self.authority.as_deref() == fingerprint
     }
 
     /// The version in kubeadm's configuration, which joining nodes get. Kubelets and some API servers may be older.
-    #[doc(hidden)]
     pub fn version(&self) -> Option<KubernetesVersion> {
         KubernetesVersion::release(self.text("/kubernetesVersion")?)
     }
@@ -273,7 +268,7 @@ impl Cluster {
 
     /// The DaemonSet that installs the CNI configuration on every node.
     fn cni_daemon_set(&self) -> Option<String> {
-        let found = self.daemons.iter().find(|one| brings_network(one))?;
+        let found = self.daemons.iter().find(|one| installs_cni(one))?;
         let names =
             ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
         Some(names.join("/"))
@@ -350,13 +345,13 @@ mod tests {
 
     /// The first server has no cluster, the second refuses the login, and each of the others has its own cluster.
     async fn shown(machine: &Destination) -> Result<Cluster, AdoptError> {
-        let refused = |output: &str| LookError::Refused {
+        let refused = |output: &str| InspectionError::Refused {
             host: machine.to_string(),
             said: output.to_owned(),
         };
         match machine.host.parse::<Ipv4Addr>().unwrap().octets()[3] {
             10 => Err(AdoptError::Silent(refused("there is no admin.conf"))),
-            11 => Err(AdoptError::Look(refused("Permission denied"))),
+            11 => Err(AdoptError::Inspection(refused("Permission denied"))),
             number => Ok(Cluster {
                 pods: vec![json!({ "metadata": { "uid": format!("pod-{number}") } })],
                 ..Cluster::default()

@@ -21,7 +21,6 @@ use super::{Cluster, static_pods};
 /// Something that regent does to a cluster. Backups, `status`, `doctor` and `probe` are never ruled out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[serde(rename_all = "camelCase")]
-#[doc(hidden)]
 pub enum Operation {
     #[display("add workers")]
     JoinWorker,
@@ -75,20 +74,15 @@ const JOINS: [Operation; 2] = [JoinWorker, JoinControlPlane];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Limit {
-    #[doc(hidden)]
     pub operations: BTreeSet<Operation>,
-    #[doc(hidden)]
     pub cause: String,
-    #[doc(hidden)]
     pub way_out: String,
-    #[doc(hidden)]
     pub kind: LimitKind,
 }
 
 /// A way to lift a limit, apart from a change to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[doc(hidden)]
 pub enum LimitKind {
     Fixed,
     /// The user may accept it with `--skip-check peers`.
@@ -121,18 +115,16 @@ impl Limit {
     }
 
     /// The refusal of those of the `wanted` operations that this limit rules out, if any.
-    #[doc(hidden)]
     pub fn refusal(&self, wanted: &BTreeSet<Operation>) -> Option<Refusal> {
         let refused = &self.operations & wanted;
         (!refused.is_empty()).then(|| Refusal {
             node: None,
-            seen: format!("cannot {}: {}", in_words(&refused), self.cause),
-            mend: self.way_out.clone(),
+            problem: format!("cannot {}: {}", in_words(&refused), self.cause),
+            remedy: self.way_out.clone(),
         })
     }
 
     /// The operations, to follow "cannot".
-    #[doc(hidden)]
     pub fn ruled_out(&self) -> String {
         in_words(&self.operations)
     }
@@ -163,7 +155,6 @@ const MAX_NAMED: usize = 3;
 
 impl Cluster {
     /// Every limit of the cluster.
-    #[doc(hidden)]
     pub fn limits(&self) -> Vec<Limit> {
         let (members, _) = self.members();
         let mut limits = self.version_limits();

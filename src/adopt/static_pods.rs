@@ -82,7 +82,7 @@ pub(super) fn by_hand<'a>(
             (Some(configured), _) => configured == value,
             (None, Some((_, usual))) => *usual == value,
             (None, None) if flag == "service-account-issuer" => value.starts_with(ISSUER),
-            (None, None) => kubeadms(program).contains(&flag),
+            (None, None) => kubeadm_default_flags(program).contains(&flag),
         }
     };
     let all = of(pods, program).flat_map(flags);
@@ -104,7 +104,7 @@ pub(super) fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &
 }
 
 /// The default flags of kubeadm 1.31 to 1.37 (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
-pub(super) fn kubeadms(program: &str) -> &'static [&'static str] {
+pub(super) fn kubeadm_default_flags(program: &str) -> &'static [&'static str] {
     match program {
         "kube-apiserver" => &[
             "advertise-address",

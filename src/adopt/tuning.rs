@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::static_pods::{self, flags, kubeadms};
+use super::static_pods::{self, flags, kubeadm_default_flags};
 
 /// The `KubeletConfiguration` (v1beta1) keys that are safe on any server, even a smaller one. Reservations and eviction
 /// thresholds are not.
@@ -42,7 +42,8 @@ pub(super) fn of_pods<'a>(
     });
     let mut common = common.unwrap_or_default();
     common.retain(|flag, value| {
-        let is_added = !configured.contains_key(*flag) && !kubeadms(program).contains(flag);
+        let is_added =
+            !configured.contains_key(*flag) && !kubeadm_default_flags(program).contains(flag);
         is_added && is_amount(value) && !is_place(flag)
     });
     common

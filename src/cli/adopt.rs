@@ -9,7 +9,7 @@ use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::ops::adopt;
+use regent_ops::adopt;
 
 /// Write a cluster.yaml for an existing kubeadm cluster, to manage it with regent
 ///

@@ -18,10 +18,10 @@ use super::{
     logs, man, node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema,
     snapshot, ssh, status, store, up, verify,
 };
-use crate::ops::FILE_VARIABLE;
+use regent_ops::FILE_VARIABLE;
 
 /// Parses a value in the syntax of `cluster.yaml`. The error says what is expected.
-pub(super) fn spelt<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {
+pub(super) fn parse_as_in_file<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: ValueError| error.in_full())
 }
 
@@ -75,10 +75,10 @@ static STORE: LazyLock<Utf8PathBuf> = LazyLock::new(|| User::current().store());
 const STATE_VARIABLE: &str = "REGENT_STATE";
 
 /// The variable that sets `--twin`.
-pub(super) const TWIN: &str = crate::ops::twin::TWIN_VARIABLE;
+pub(super) const TWIN: &str = regent_ops::twin::TWIN_VARIABLE;
 
 /// The variable with which `regent rehearse upgrade` overrides the twin's Kubernetes version.
-pub(super) const TWIN_KUBERNETES: &str = crate::ops::twin::TWIN_KUBERNETES_VARIABLE;
+pub(super) const TWIN_KUBERNETES: &str = regent_ops::twin::TWIN_KUBERNETES_VARIABLE;
 
 /// The options that every command accepts.
 #[derive(Debug, Clone, Args)]
@@ -105,7 +105,7 @@ pub struct Global {
     )]
     pub twin: bool,
     /// Override the Kubernetes version in the twin's file
-    #[arg(long, global = true, env = TWIN_KUBERNETES, hide = true, value_parser = spelt::<KubernetesVersion>)]
+    #[arg(long, global = true, env = TWIN_KUBERNETES, hide = true, value_parser = parse_as_in_file::<KubernetesVersion>)]
     pub twin_kubernetes: Option<KubernetesVersion>,
     /// Print JSON: the result, or one event per line, on standard output, and an error on standard error
     #[arg(long, global = true, help_heading = "Global options")]

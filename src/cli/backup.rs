@@ -8,7 +8,7 @@ use serde_json::json;
 use super::args::output;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::backup;
+use regent_ops::backup;
 
 /// Back up etcd and the cluster's keys
 ///

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use camino::Utf8Path;
-use regent_model::config::{Diagnostics, Machine};
+use regent_model::config::Diagnostics;
 use regent_model::event::{Events, plain};
-use regent_model::name::ClusterName;
-use regent_model::plan::Plan;
 use regent_reconcile::{Preview, ReconcileError};
 use serde::Serialize;
 use serde_json::Value;
@@ -18,8 +16,7 @@ use super::args::Global;
 use super::failure::{Failure, Outcome};
 use super::prompt;
 use super::show::{Show, colours, duration};
-use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{CommandError, Frontend, LockMode, NOTHING_CHANGED, Session};
+use regent_ops::{CommandError, Frontend, NOTHING_CHANGED, Session};
 
 /// What every command shares.
 #[derive(Debug)]
@@ -63,7 +60,7 @@ impl Context {
         }
     }
 
-    /// The sink for the library's events.
+    /// The sink for the lower layers' events.
     pub fn events(&self) -> Events {
         self.show.events()
     }
@@ -163,85 +160,6 @@ impl Frontend for Context {
     }
 }
 
-/// Methods of release 0.1.0, which forward to the session.
-impl Context {
-    /// Reads `cluster.yaml`. The cluster must fit into `machine`.
-    ///
-    /// # Errors
-    /// When the file cannot be read or is invalid.
-    pub fn file(&self, machine: &Machine) -> Result<ClusterFile, Failure> {
-        Ok(self.session().read_file(machine)?)
-    }
-
-    /// The cluster's name, even if the rest of the file is invalid.
-    ///
-    /// # Errors
-    /// When the file cannot be read or has no name, or refuses changes and `hold` is [`LockMode::Change`].
-    pub fn name(&self, hold: LockMode) -> Result<ClusterName, Failure> {
-        Ok(self.session().cluster_name(hold)?)
-    }
-
-    /// The file's plan, without checking that it fits this host.
-    ///
-    /// # Errors
-    /// As for [`file`](Self::file).
-    pub fn plan(&self) -> Result<Plan, Failure> {
-        Ok(self.session().plan()?)
-    }
-
-    /// Checks that the process runs as root, which labs need.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn need_root(&self) -> Result<(), Failure> {
-        Ok(self.session().require_root()?)
-    }
-
-    /// Runs `work` on its own thread and waits for it. An interrupt abandons the thread, and fails with the hint `left`.
-    ///
-    /// # Errors
-    /// The error of `work`, or [`Kind::Interrupted`](super::failure::Kind).
-    pub fn blocking<T, E>(
-        &self,
-        left: &str,
-        work: impl FnOnce() -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        E: Into<Failure> + Send + 'static,
-    {
-        self.session().blocking(left, work)?.map_err(Into::into)
-    }
-
-    /// Runs `future` on a single-threaded runtime. An interrupt drops it, and fails with the hint `left`.
-    ///
-    /// # Errors
-    /// The error of `future`, or [`Kind::Interrupted`](super::failure::Kind).
-    pub fn wait<T>(
-        &self,
-        left: &str,
-        future: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        self.session().wait(left, future)?
-    }
-
-    /// Awaits `future`. An interrupt drops it, and fails with the hint `left`.
-    ///
-    /// # Errors
-    /// The error of `future`, or [`Kind::Interrupted`](super::failure::Kind).
-    pub async fn or_interrupt<T, E: Into<Failure>>(
-        &self,
-        left: &str,
-        future: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, Failure> {
-        let session = self.session();
-        session
-            .or_interrupt(left, future)
-            .await?
-            .map_err(Into::into)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
@@ -263,7 +181,7 @@ mod tests {
             show: Show::start(OutputFormat::Plain).unwrap(),
         };
         let begun = Instant::now();
-        let result = context.wait("nothing was changed", async {
+        let result = context.session().wait("nothing was changed", async {
             let (begins, blocks) = oneshot::channel();
             let blocking = tokio::task::spawn_blocking(|| {
                 let _ = begins.send(());
@@ -272,9 +190,8 @@ mod tests {
             let _ = blocks.await;
             context.interrupt.cancel();
             let _ = blocking.await;
-            Ok(())
         });
-        assert_eq!(result.unwrap_err().kind(), Kind::Interrupted);
+        assert_eq!(Failure::from(result.unwrap_err()).kind(), Kind::Interrupted);
         assert!(begun.elapsed() < Duration::from_secs(20));
     }
 }

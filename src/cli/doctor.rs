@@ -13,7 +13,7 @@ use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::ops::{CommandError, doctor, support};
+use regent_ops::{CommandError, doctor, support};
 
 /// The most predictions of one kind that the table shows.
 const MAX_SHOWN: usize = 10;
@@ -148,7 +148,7 @@ fn remote_host_finding(examined: Result<String, CommandError>) -> Finding {
         Ok(what) => State::Fine { what },
         Err(failure) => State::Missing {
             what: failure.summary(),
-            mend: failure.hints().join("; "),
+            remedy: failure.hints().join("; "),
         },
     };
     let subject = "other host".to_owned();
@@ -165,8 +165,8 @@ fn table(findings: &[Finding]) -> String {
     for Finding { subject, state } in findings {
         let (mark, what, remedy) = match state {
             State::Fine { what } => ("ok", what, None),
-            State::Doubtful { what, mend: remedy } => ("doubtful", what, Some(remedy)),
-            State::Missing { what, mend: remedy } => ("missing", what, Some(remedy)),
+            State::Doubtful { what, remedy } => ("doubtful", what, Some(remedy)),
+            State::Missing { what, remedy } => ("missing", what, Some(remedy)),
         };
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{mark:<9} {subject:<18} {what}");

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::down;
+use regent_ops::down;
 
 /// Delete the cluster and its data
 ///

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::etcd;
+use regent_ops::etcd;
 
 /// Maintain the cluster's etcd
 #[derive(Debug, Args)]

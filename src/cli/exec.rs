@@ -9,7 +9,7 @@ use regent_infra::host_checks;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
-use crate::ops::programs::{self, Program};
+use regent_ops::programs::{self, Program};
 
 /// Run a program inside the lab's network, with KUBECONFIG set
 ///

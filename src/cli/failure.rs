@@ -1,4 +1,7 @@
-//! Maps every library error to a kind with its exit code, and to hints for the user.
+//! Maps every error to a kind with its exit code, and to hints for the user.
+
+// A new variant of an error must not compile before it has an exit code and a hint.
+#![warn(clippy::wildcard_enum_match_arm)]
 
 mod backup_version;
 mod commands;
@@ -269,9 +272,9 @@ impl Failure {
 impl From<io::Error> for Failure {
     /// Standard output could not be written; files have errors of their own that name the path.
     fn from(error: io::Error) -> Self {
-        match error.kind() {
-            ErrorKind::BrokenPipe => Self::new(Kind::BrokenPipe, error),
-            _ => Self::operation(error),
+        match error.kind() == ErrorKind::BrokenPipe {
+            true => Self::new(Kind::BrokenPipe, error),
+            false => Self::operation(error),
         }
     }
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::ops::init;
+use regent_ops::init;
 
 /// Write a commented cluster.yaml
 ///

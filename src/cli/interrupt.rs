@@ -182,7 +182,7 @@ async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
 }
 
 /// Flushes the output and exits, without waiting for destructors, exit handlers or other threads, which may hang.
-pub fn leave(code: u8) -> ! {
+pub fn exit_immediately(code: u8) -> ! {
     // A closed stream cannot be reported anywhere.
     let _ = io::stdout().flush();
     let _ = io::stderr().flush();
@@ -220,7 +220,6 @@ fn print_notice(line: &'static str) {
 mod tests {
     use super::*;
 
-    /// SIGHUP
     #[test]
     fn sighup_is_handled_unless_the_parent_ignores_it() {
         let status =

@@ -5,10 +5,10 @@ use regent_model::config::Period;
 use regent_reconcile::ADMINISTRATORS;
 use serde_json::json;
 
-use super::args::spelt;
+use super::args::parse_as_in_file;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::kubeconfig;
+use regent_ops::kubeconfig;
 
 /// Print the admin kubeconfig, or issue an expiring one for a user
 ///
@@ -36,7 +36,7 @@ pub struct Kubeconfig {
     user: Option<String>,
 
     /// How long the user's kubeconfig is valid
-    #[arg(long, value_name = "TIME", default_value = "8h", requires = "user", value_parser = spelt::<Period>)]
+    #[arg(long, value_name = "TIME", default_value = "8h", requires = "user", value_parser = parse_as_in_file::<Period>)]
     ttl: Period,
 
     /// The user's group; the default is the cluster administrators' group

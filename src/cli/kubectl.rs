@@ -5,7 +5,7 @@ use clap::Args;
 use super::context::Context;
 use super::exec::{PassVerboseOn, become_program};
 use super::failure::{Failure, Outcome};
-use crate::ops::programs;
+use regent_ops::programs;
 
 /// Run kubectl against the cluster
 ///

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use regent_infra::lab::services::{SUBCOMMAND, log};
 use regent_model::event::chain;
 
-use crate::ops::lab_service;
+use regent_ops::lab_service;
 
 /// Runs the service that the arguments name, and returns the exit code. Returns `None` for any other command.
 pub(super) fn run(args: &[OsString]) -> Option<u8> {

@@ -5,7 +5,7 @@ use clap::Args;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::status::columns;
-use crate::ops::list::{self, Entry};
+use regent_ops::list::{self, Entry};
 
 /// List the labs and clusters that regent manages
 ///

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::load::{self, Origin};
+use regent_ops::load::{self, Origin};
 
 /// Load container images onto every node
 ///

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::lock_file::{self, LockCheck};
+use regent_ops::lock_file::{self, LockCheck};
 
 /// Check or update the lock file
 ///
@@ -58,7 +58,7 @@ impl Lock {
 }
 
 fn pin_images(context: &Context, prune: bool) -> Result<Outcome, Failure> {
-    let pinned = crate::ops::image_cache::pin(&context.session(), prune)?;
+    let pinned = regent_ops::image_cache::pin(&context.session(), prune)?;
     let kept = pinned.images.iter();
     let kept = kept.map(|(image, digest)| format!("pinned {image} to {digest}\n"));
     let removed = pinned.removed.iter().map(|it| format!("unpinned {it}\n"));

@@ -5,7 +5,7 @@ use regent_model::name::NodeName;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops;
+use regent_ops as ops;
 
 /// Show a node's journal
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! `regent node`: one subcommand for each fault of the catalogue, and those that revert faults.
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use regent_infra::fault::{Fault, Parameter};
 use regent_model::name::{ClusterName, NodeName};
 use serde_json::json;
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::verify::fault::{arguments, flag};
-use crate::ops::{self, node::NodeOperation};
+use regent_ops::{self as ops, node::NodeOperation};
 
 /// Inject a fault into a node without load, or revert it
 ///
@@ -64,40 +64,15 @@ struct Injection {
     fault: Fault,
 }
 
-/// Hidden flags of release 0.1.0 that select another fault: the subcommand, the flag, and that fault.
-const RELEASED_FLAGS: [(&str, &str, &str); 5] = [
-    ("kill", "component", "component-kill"),
-    ("stop", "component", "component-stop"),
-    ("pause", "component", "component-pause"),
-    ("packet-loss", "outbound", "outbound-loss"),
-    ("clock-ahead", "back", "clock-behind"),
-];
-
-fn released_flag(fault: Fault) -> Option<(&'static str, Fault)> {
-    let (_, flag, other) = RELEASED_FLAGS
-        .into_iter()
-        .find(|(name, ..)| *name == fault.name())?;
-    Some((flag, Fault::named(other)?))
-}
-
 fn subcommand(fault: Fault) -> Command {
     let about = fault.about();
-    let released = released_flag(fault).map(|(name, _)| match name {
-        "component" => flag(Parameter::Component).default_value(None).hide(true),
-        _ => Arg::new(name)
-            .long(name)
-            .action(ArgAction::SetTrue)
-            .hide(true),
-    });
     let argument = match about.parameter {
         Some(Parameter::Component) => " --component containerd",
         _ => "",
     };
     Target::augment_args(Command::new(about.name))
         .about(about.help)
-        .aliases(about.alias)
         .args(about.parameter.map(flag))
-        .args(released)
         .after_help(format!(
             "Example:\n  regent node {} m1{argument}",
             about.name
@@ -123,20 +98,15 @@ impl FromArgMatches for Injection {
         let named = matches
             .subcommand()
             .and_then(|(name, matches)| Some((Fault::named(name)?, matches)));
-        let (mut fault, matches) =
+        let (fault, matches) =
             named.ok_or_else(|| clap::Error::new(ErrorKind::InvalidSubcommand))?;
-        if let Some((flag, other)) = released_flag(fault)
-            && matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine)
-        {
-            fault = other;
-        }
         let given = fault
             .about()
             .parameter
             .and_then(|parameter| arguments(parameter, matches));
         Ok(Self {
             target: Target::from_arg_matches(matches)?,
-            fault: given.map_or(fault, |arguments| fault.with(arguments)),
+            fault: given.map_or(fault, |arguments| fault.with_arguments(arguments)),
         })
     }
 
@@ -174,7 +144,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::args::{self, Cli};
+    use crate::args::{self, Cli};
 
     /// The fault that `regent node WORDS m1` injects, as a matrix writes it.
     fn injected(words: &str) -> Option<String> {
@@ -207,28 +177,6 @@ mod tests {
             ("power-cut --percent 5", None),
         ] {
             assert_eq!(injected(words).as_deref(), fault, "{words}");
-        }
-    }
-
-    #[test]
-    fn released_spellings_inject_the_same_faults() {
-        for (words, fault) in [
-            ("cut", "power-cut"),
-            ("unplug", "link-down"),
-            ("fill-disk", "disk-full"),
-            ("write-protect", "disk-read-only"),
-            ("fill-memory", "memory-pressure"),
-            ("partition", "etcd-partition"),
-            ("lose-packets", "packet-loss"),
-            ("lose-packets --outbound --percent 30", "outbound-loss 30%"),
-            ("delay-packets --milliseconds 50", "packet-delay 50ms"),
-            ("jump-clock --seconds 7", "clock-ahead 7s"),
-            ("jump-clock --back", "clock-behind"),
-            ("kill --component etcd", "component-kill etcd"),
-            ("pause --component kubelet", "component-pause kubelet"),
-            ("stop --component haproxy", "component-stop haproxy"),
-        ] {
-            assert_eq!(injected(words).as_deref(), Some(fault), "{words}");
         }
     }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops;
+use regent_ops as ops;
 
 /// Show the nodes, addresses, files and steps of a new cluster
 ///

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::ops::power::{self, Switched};
-use crate::ops::{CommandError, Session};
+use regent_ops::power::{self, Switched};
+use regent_ops::{CommandError, Session};
 
 /// Shut a lab down, and keep its data
 ///

@@ -6,11 +6,11 @@ use regent_model::config::{Limit, parse_label};
 use regent_verify::{self as verify, Operation, Watched};
 
 use super::any_cluster::AnyCluster;
-use super::args::spelt;
+use super::args::parse_as_in_file;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::verify::DEFAULT_BUDGET;
-use crate::ops;
+use regent_ops as ops;
 
 /// Measure the API outage of any cluster while you work on it
 ///
@@ -40,13 +40,13 @@ pub struct Probe {
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = spelt::<Limit>,
+        value_parser = parse_as_in_file::<Limit>,
         default_value = "30m",
         requires = "during"
     )]
     timeout: Limit,
     /// Longest acceptable outage for any kind of client
-    #[arg(long, value_name = "DURATION", value_parser = spelt::<Limit>, default_value = DEFAULT_BUDGET)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_as_in_file::<Limit>, default_value = DEFAULT_BUDGET)]
     budget: Limit,
     /// Label for every object that the probes create, where an admission policy requires one; repeatable, or comma-separated
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
@@ -59,7 +59,7 @@ fn label(text: &str) -> Result<(String, String), String> {
 
 /// A shorter measurement would pass without having seen anything.
 fn parse_duration(text: &str) -> Result<Limit, String> {
-    let time: Limit = spelt(text)?;
+    let time: Limit = parse_as_in_file(text)?;
     match time >= Limit::seconds(1) {
         true => Ok(time),
         false => Err("the duration must be at least `1s`".to_owned()),
@@ -75,7 +75,7 @@ impl Probe {
         let budget = self.budget.0;
         let (access, labels) = (self.cluster.access(), self.labels.into_iter().collect());
         let probed = ops::probe::run(&context.session(), access, &watched, budget, labels)?;
-        context.print(&verify::went_through(&probed), &probed)?;
+        context.print(&verify::probe_summary(&probed), &probed)?;
         Ok(Outcome::of(probed.reasons.is_empty()))
     }
 }

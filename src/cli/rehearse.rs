@@ -5,13 +5,13 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use regent_model::config::{KubernetesVersion, Limit};
 
-use super::args::spelt;
+use super::args::parse_as_in_file;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::restore::FromBackup;
 use super::verify::fault::FaultArgs;
 use super::verify::show_run;
-use crate::ops::rehearse::{self, Request, Subject};
+use regent_ops::rehearse::{self, Request, Subject};
 
 /// The word that stands for `regent up` with the Kubernetes version of `--to`.
 const UPGRADE: &str = "upgrade";
@@ -40,10 +40,10 @@ pub struct Rehearse {
     #[arg(long, value_name = "VERSION", required_if_eq("command", UPGRADE), value_parser = pinned_version)]
     to: Option<KubernetesVersion>,
     /// Longest outage that the command may cause; with `0s` no request may fail
-    #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "faults", value_parser = spelt::<Limit>)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "faults", value_parser = parse_as_in_file::<Limit>)]
     budget: Limit,
     /// Time limit for the command
-    #[arg(long, value_name = "DURATION", default_value = "30m", conflicts_with = "faults", value_parser = spelt::<Limit>)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", conflicts_with = "faults", value_parser = parse_as_in_file::<Limit>)]
     timeout: Limit,
     /// Directory for the evidence
     #[arg(long, value_name = "DIR", default_value = "evidence")]
@@ -66,11 +66,11 @@ pub struct Rehearse {
 
 /// Parses a version as `cluster.yaml` does: a minor version stands for the patch release that the lock file pins.
 fn pinned_version(text: &str) -> Result<KubernetesVersion, String> {
-    let version = spelt::<KubernetesVersion>(text)?;
+    let version = parse_as_in_file::<KubernetesVersion>(text)?;
     if !KubernetesVersion::is_minor_version(text) {
         return Ok(version);
     }
-    let pinned = crate::ops::patch_release::pinned(version, ".".into());
+    let pinned = regent_ops::patch_release::pinned(version, ".".into());
     Ok(pinned
         .map_err(|error| regent_model::event::chain(&error))?
         .unwrap_or(version))

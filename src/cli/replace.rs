@@ -9,7 +9,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
-use crate::ops::replace;
+use regent_ops::replace;
 
 /// Recreate a node with an empty disk
 ///

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::ops::{BackupSource, restore};
+use regent_ops::{BackupSource, restore};
 
 /// Recover a cluster whose etcd has permanently lost its quorum
 ///

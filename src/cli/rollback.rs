@@ -8,7 +8,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
-use crate::ops::rollback;
+use regent_ops::rollback;
 
 /// Undo an `up` that failed or was interrupted
 ///

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::rotate;
+use regent_ops::rotate;
 
 /// Rotate the CAs, the Secrets encryption key or the service account key
 ///

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::ops::snapshot;
+use regent_ops::snapshot;
 
 /// Save and restore the state of a whole lab
 ///
@@ -120,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// SECRETS: the hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
+    /// The hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
     #[test]
     fn a_damaged_snapshot_is_not_taken_for_the_lab() {
         let (_directory, lab) = lab::fixture::scratch();

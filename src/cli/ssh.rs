@@ -6,7 +6,7 @@ use regent_model::name::NodeName;
 use super::context::Context;
 use super::exec::{PassVerboseOn, become_program};
 use super::failure::{Failure, Outcome};
-use crate::ops::programs;
+use regent_ops::programs;
 
 /// Log in to a node, or run a command on it
 ///

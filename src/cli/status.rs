@@ -7,7 +7,7 @@ use regent_reconcile as reconcile;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::{self, Report};
+use regent_ops::{self as ops, Report};
 
 /// Show the nodes, the load balancer's backends and the etcd members
 ///
@@ -100,9 +100,9 @@ fn table(status: &reconcile::Status) -> String {
         text.push_str(&format!("etcd     {endpoint}: {role}\n"));
     }
     for check in &status.checks {
-        let line = match &check.missing {
-            None => format!("ok       {}\n", check.name),
-            Some(missing) => format!("missing  {}: {missing}\n", check.name),
+        let line = match &check.problem {
+            None => format!("ok       {}\n", check.kind),
+            Some(problem) => format!("missing  {}: {problem}\n", check.kind),
         };
         text.push_str(&line);
     }
@@ -182,7 +182,7 @@ pub(super) fn columns<const N: usize>(rows: &[[String; N]]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::failure::add_flags;
+    use crate::failure::add_flags;
 
     /// A command that is copied from the status must act on the same lab.
     #[test]

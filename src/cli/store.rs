@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use regent_model::config::BinaryCache;
 use regent_model::event::mebibytes;
 
-use super::args::spelt;
+use super::args::parse_as_in_file;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::store;
-use crate::ops::store_transfer::{Transfer, export, import, pull, push};
+use regent_ops::store;
+use regent_ops::store_transfer::{Transfer, export, import, pull, push};
 
 /// Manage the store of built and downloaded artifacts
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ Examples:
   regent store push registry.example.com/regent-cache")]
     Push {
         /// A repository of an OCI registry [default: the first of `caches` in cluster.yaml]
-        #[arg(value_parser = spelt::<BinaryCache>)]
+        #[arg(value_parser = parse_as_in_file::<BinaryCache>)]
         cache: Option<BinaryCache>,
     },
     /// Download what the cluster needs from a binary cache, without building
@@ -72,7 +72,7 @@ Examples:
   regent store pull registry.example.com/regent-cache")]
     Pull {
         /// A repository of an OCI registry [default: `caches` in cluster.yaml]
-        #[arg(value_parser = spelt::<BinaryCache>)]
+        #[arg(value_parser = parse_as_in_file::<BinaryCache>)]
         cache: Option<BinaryCache>,
     },
     /// Write what the cluster needs into one file, and pin its hashes

@@ -11,7 +11,7 @@ use super::failure::{Failure, Outcome};
 use super::overrides::OverrideArgs;
 use super::restore::{AcceptDataLoss, FromBackup};
 use super::show::duration;
-use crate::ops::up;
+use regent_ops::up;
 
 /// Create the cluster, or change and repair it to match cluster.yaml
 ///
@@ -89,7 +89,7 @@ const NEXT_ON_SERVERS: [(&str, &str); 3] = [
 impl Up {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let start = Instant::now();
-        if !context.global.verbose && std::env::var_os(crate::ops::STEPS_VARIABLE).is_none() {
+        if !context.global.verbose && std::env::var_os(regent_ops::STEPS_VARIABLE).is_none() {
             context.show.group_into_phases();
         }
         let options = up::Options {

@@ -12,13 +12,13 @@ use regent_verify::{self as verify, Ruling, Scenario, Shard, Verdict};
 use serde_json::json;
 
 use self::fault::FaultArgs;
-use super::args::{output, spelt};
+use super::args::{output, parse_as_in_file};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops;
-use crate::ops::verify::matrix::{self, Source};
-use crate::ops::verify::series::{self, SeriesUpdate};
-use crate::ops::verify::{Options, Run};
+use regent_ops as ops;
+use regent_ops::verify::matrix::{self, Source};
+use regent_ops::verify::series::{self, SeriesUpdate};
+use regent_ops::verify::{Options, Run};
 
 /// The longest outage that a command or a period of maintenance may cause.
 pub(super) const DEFAULT_BUDGET: &str = "2s";
@@ -82,7 +82,7 @@ pub struct Verify {
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = spelt::<Limit>,
+        value_parser = parse_as_in_file::<Limit>,
         default_value = DEFAULT_BUDGET,
         requires = "during"
     )]
@@ -91,7 +91,7 @@ pub struct Verify {
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = spelt::<Limit>,
+        value_parser = parse_as_in_file::<Limit>,
         default_value = "30m",
         requires = "during"
     )]
@@ -170,7 +170,7 @@ impl Verify {
                 let all = regressions.iter().map(|one| json!(one));
                 let all: Vec<_> = all.chain(of_checks.iter().map(|one| json!(one))).collect();
                 context.print(
-                    &verify::compared_with_checks(regressions, of_checks, slower),
+                    &verify::format_regressions(regressions, of_checks, slower),
                     &all,
                 )
             }
@@ -204,7 +204,7 @@ fn show_verdict(
 ) -> Result<Outcome, Failure> {
     let body = match context.global.verbose {
         true => verify::summary(verdict),
-        false => verify::brief(verdict),
+        false => verify::short_summary(verdict),
     };
     // The report's path goes before the headline that `brief` repeats at its end.
     let last_line = format!("\n{}\n", verify::headline(verdict));

@@ -33,7 +33,6 @@ mod secrets;
 mod serving;
 mod status;
 mod tokens;
-mod volumes;
 
 pub use access::Access;
 pub use admission::{DryRun, Rejection};
@@ -43,7 +42,7 @@ pub use configuration::KubeadmSettings;
 pub use configuration::owners::{flag_list, split_flags};
 pub use endpoint::is_loopback;
 use endpoint::lead;
-pub use endpoint::{Founded, Named, addressed, server};
+pub use endpoint::{Founded, Named, kubeconfig_with_endpoint_address, server};
 pub use error::KubernetesError;
 pub use error::server_message;
 use error::{failed, if_found};
@@ -51,12 +50,15 @@ pub use eviction::VERIFICATION;
 pub use eviction::{Fate, HostedPod, Leaving};
 use expiry::Expiry;
 pub use expiry::check_admin_kubeconfig;
-pub use foreign::brings_network;
+pub use foreign::installs_cni;
 pub use forwarded::forwarded_kubeconfig;
 pub use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
 pub use inventory::{HOSTNAME, Risk, RiskKind, TemplateCache};
 pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
-pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
+pub use kubeconfig::{
+    authority, check_kubeconfig, client_certificate_has_expired, read_complete_kubeconfig,
+    trusted_ca,
+};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
 pub use node_metadata::JOINING;
@@ -79,7 +81,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use kube::api::{Api, DeleteParams, LogParams, Patch, PatchParams, Resource};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use regent_model::node_time;
 use regent_model::plan::Plan;
 use tower::buffer::BufferLayer;
 use tower::retry::RetryLayer;

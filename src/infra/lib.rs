@@ -1,6 +1,4 @@
 //! Where nodes run and how regent reaches them: labs, providers, SSH, faults, and checks of hosts and servers.
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 pub mod fault;
 pub mod host;

@@ -30,7 +30,6 @@ pub struct Family {
     pub(crate) is_tested: bool,
 }
 
-#[doc(hidden)]
 pub const DEBIAN: Family = Family {
     systems: &[("debian", &["12", "13"]), ("ubuntu", &["24.04", "26.04"])],
     manager: "apt-get",

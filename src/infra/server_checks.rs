@@ -16,10 +16,12 @@ pub use describe::{DescribeError, describe, describe_with};
 pub use fix::fix;
 pub use host::{host_obstacles, minimum_containerd};
 pub use interface::Interface;
-pub use look::{LOG_IN, LookError, Seen, is_taken, look, look_at_nodes, look_at_nodes_with};
+pub use look::{
+    InspectedServers, InspectionError, LOG_IN, inspect_nodes, inspect_servers, is_taken,
+};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
-pub use reached::{answers, host_name, lets_in};
+pub use reached::{answers, check_login, host_name};
 pub use ssh_session::run;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +47,7 @@ const CGROUP: &str = "cgroup2fs";
 const MIN_FREE_MIB: u64 = 10 << 10;
 
 /// Returns the problems of each server, and those between servers. A healthy server gets one finding.
-pub fn examine(servers: &Seen) -> Vec<Finding> {
+pub fn examine(servers: &InspectedServers) -> Vec<Finding> {
     let machines = &servers.machines;
     let mut findings = closed(servers);
     for machine in machines {
@@ -69,7 +71,7 @@ pub fn examine(servers: &Seen) -> Vec<Finding> {
     findings
 }
 
-fn closed(servers: &Seen) -> Vec<Finding> {
+fn closed(servers: &InspectedServers) -> Vec<Finding> {
     let closed = servers.closed.iter().map(|(host, reason)| {
         let what = format!("cannot check the server: {reason}");
         finding(&**host, missing(what, LOG_IN))

@@ -34,7 +34,6 @@ pub struct Site {
     /// What the user allows this operation in spite of the preflight.
     pub overrides: Overrides,
     /// The pod templates that the data check has read for this operation.
-    #[doc(hidden)]
     pub templates: TemplateCache,
 }
 
@@ -49,7 +48,6 @@ pub struct Overrides {
 
 /// A preflight check that the user can skip. The data check is not one of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SkippableCheck {
     /// PodDisruptionBudgets that block a drain.
     Budgets,
@@ -67,7 +65,6 @@ pub enum SkippableCheck {
 
 /// Why a site could not be opened.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SiteError {
     /// The lab's libvirt did not answer.
     #[error(transparent)]
@@ -82,7 +79,6 @@ pub enum SiteError {
 
 impl Site {
     /// Returns where the binaries and images of regent's own nodes came from, or `None` if there is no such node.
-    #[doc(hidden)]
     pub fn source(&self) -> Option<regent_model::config::Source> {
         let mut nodes = self.plan.nodes.iter();
         let has_image =
@@ -153,14 +149,13 @@ impl Site {
 
     /// Returns this site with some nodes removed from its plan. They stay reachable, so that they can be removed from
     /// the cluster.
-    pub fn without(&self, nodes: &[NodeName]) -> Self {
+    pub fn without_nodes(&self, nodes: &[NodeName]) -> Self {
         let mut site = self.clone();
         site.plan.nodes.retain(|kept| !nodes.contains(&kept.name));
         site
     }
 
     /// Whether the cluster was adopted, and so has its own images and settings that `cluster.yaml` lacks.
-    #[doc(hidden)]
     pub fn is_adopted(&self) -> bool {
         self.plan.adopted().next().is_some() || self.lab.with_record(Record::is_adopted)
     }

@@ -15,7 +15,6 @@ use crate::name::NodeName;
     rename_all = "camelCase",
     rename_all_fields = "camelCase"
 )]
-#[non_exhaustive]
 pub enum Event {
     /// A derivation is being built or fetched.
     BuildStarted {
@@ -197,7 +196,6 @@ impl Events {
 mod tests {
     use super::*;
 
-    /// ERROR-FLOOD
     #[test]
     fn nodes_with_the_same_cause_share_one_message() {
         let messages = [

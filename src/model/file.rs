@@ -15,7 +15,6 @@ use self::format::{Format, FormatError};
 
 /// An error in reading a state file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// An I/O error.
     #[error("cannot read {path}")]

@@ -1,6 +1,4 @@
 //! The cluster file, the plan that follows from it, and the helpers that every layer uses.
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 pub mod config;
 pub mod plan;
@@ -11,7 +9,6 @@ pub mod fan_out;
 pub mod file;
 pub mod fixture;
 pub mod name;
-pub mod node_time;
 pub mod program;
 pub mod redact;
 pub mod sha256;

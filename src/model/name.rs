@@ -1,15 +1,12 @@
 //! Validated names that are safe in libvirt, shells, file systems and XML. Each type is created only through `FromStr`
 //! or `TryFrom<String>`, so callers need not check it again.
 
-pub mod uses;
-
 use serde::{Deserialize, Serialize};
 
 use crate::sha256::{Sha256, from_hex, hex};
 
 /// The error for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NameError {
     /// The string is empty or longer than the kind of name allows.
     #[error("`{name}` has {length} characters, but a {kind} name must have 1 to {max}")]
@@ -125,11 +122,9 @@ pub use as_text;
 macro_rules! name_type {
     ($(#[$doc:meta])* $type:ident, $kind:literal, $max:expr, $checked:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $type(String);
-
-        uses::counted!($type);
 
         impl $type {
             /// The maximum length, in characters.
@@ -137,7 +132,6 @@ macro_rules! name_type {
 
             /// Returns the name as text.
             pub fn as_str(&self) -> &str {
-                uses::count();
                 &self.0
             }
         }
@@ -246,19 +240,17 @@ as_text!(LabId);
 
 impl NodeName {
     /// Returns the name under which a kubelet registers a server with this host name.
-    #[doc(hidden)]
     pub fn of_host(host_name: &str) -> Result<Self, NameError> {
         host_name.trim().to_ascii_lowercase().try_into()
     }
 
     /// Whether this is a name that regent generates: `m1`, `w1`, `lb1`, `e1`…
-    pub fn is_regents(&self) -> bool {
+    pub fn is_generated(&self) -> bool {
         self.is_one_of(&["m", "w", "lb", "e"])
     }
 
     /// Whether this names one of regent's workers or load balancers, which hold neither etcd data nor the cluster's
     /// keys.
-    #[doc(hidden)]
     pub fn has_no_data(&self) -> bool {
         self.is_one_of(&["w", "lb"])
     }

@@ -49,8 +49,8 @@ pub fn find(program: &str) -> Option<Utf8PathBuf> {
 
 static IS_REGENT: AtomicBool = AtomicBool::new(false);
 
-/// Declares that this executable passes its arguments to `regent::cli::run::run`, so that it can run a
-/// lab's services. Any other executable that embeds the library needs a `regent` binary next to it or in `PATH`.
+/// Declares that this executable passes its arguments to `regent_cli::run::run`, so that it can run a
+/// lab's services. A test that enters a lab needs a `regent` binary next to it or in `PATH`.
 pub fn declare_regent() {
     IS_REGENT.store(true, Ordering::Relaxed);
 }

@@ -1,8 +1,6 @@
-//! Polls with a deadline. The asynchronous waits are in [the nodes' time](crate::node_time), and the blocking ones in the host's.
+//! Polls with a deadline. The asynchronous waits are in [the nodes' time](node_time), and the blocking ones in the host's.
 
 use std::time::{Duration, Instant};
-
-use crate::node_time;
 
 /// A wait that has timed out.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +34,7 @@ impl Wait {
     }
 
     /// Pauses before another attempt. Returns false at once if the limit has passed.
-    pub async fn again(&self) -> bool {
+    pub async fn pause_for_retry(&self) -> bool {
         let has_time = node_time::since(self.began) < self.limit;
         if has_time {
             node_time::sleep(self.pause).await;
@@ -44,8 +42,8 @@ impl Wait {
         has_time
     }
 
-    /// Like [`again`](Self::again), for a wait that concerns this host.
-    pub fn again_blocking(&self) -> bool {
+    /// Like [`pause_for_retry`](Self::pause_for_retry), for a wait that concerns this host.
+    pub fn pause_for_retry_blocking(&self) -> bool {
         let has_time = self.began_in_real_time.elapsed() < self.limit;
         if has_time {
             std::thread::sleep(self.pause);
@@ -80,7 +78,7 @@ pub async fn until<T, E>(
             Ok(done) => return Ok(done),
             Err(last) => last,
         };
-        if !wait.again().await {
+        if !wait.pause_for_retry().await {
             return Err(wait.late(last));
         }
     }
@@ -90,7 +88,7 @@ pub async fn until<T, E>(
 pub fn blocking(limit: Duration, pause: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let wait = Wait::new(limit, pause);
     while !holds() {
-        if !wait.again_blocking() {
+        if !wait.pause_for_retry_blocking() {
             return false;
         }
     }

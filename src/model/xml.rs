@@ -5,7 +5,6 @@ use serde::de::DeserializeOwned;
 
 /// An error in reading or writing XML.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum XmlError {
     /// The value has no XML form.
     #[error("cannot write XML")]

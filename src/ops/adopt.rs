@@ -26,30 +26,30 @@ const INTERRUPTED: &str = "the cluster was not changed; run `regent adopt` again
 
 /// The options of `regent adopt`.
 #[derive(Debug)]
-pub(crate) struct Options<'a> {
+pub struct Options<'a> {
     /// A control-plane node. Without one, the API that `access` leads to lists them.
-    pub(crate) host: Option<Destination>,
-    pub(crate) access: Access<'a>,
+    pub host: Option<Destination>,
+    pub access: Access<'a>,
     /// An Ansible inventory.
-    pub(crate) inventory: Option<Utf8PathBuf>,
+    pub inventory: Option<Utf8PathBuf>,
     /// SSH settings that take precedence over the inventory.
-    pub(crate) ssh: SshSpec,
+    pub ssh: SshSpec,
     /// The name to use instead of the cluster's `clusterName`.
-    pub(crate) name: Option<ClusterName>,
+    pub name: Option<ClusterName>,
 }
 
 /// The result of `regent adopt`.
 #[derive(Debug, Serialize)]
-pub(crate) struct Adopted {
+pub struct Adopted {
     /// What `up` would do.
     #[serde(flatten)]
-    pub(crate) preview: Preview,
+    pub preview: Preview,
     /// The operations that regent would refuse in this cluster.
     pub(crate) limits: Vec<Limit>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AdoptRefusal {
+pub enum AdoptRefusal {
     #[error("a twin cannot be adopted")]
     Twin,
     #[error("{0} already exists")]
@@ -58,7 +58,7 @@ pub(crate) enum AdoptRefusal {
     NameTaken(ClusterName),
 }
 
-pub(crate) fn run(session: &Session, options: Options) -> Result<Adopted, CommandError> {
+pub fn run(session: &Session, options: Options) -> Result<Adopted, CommandError> {
     if session.twin {
         return Err(AdoptRefusal::Twin.into());
     }
@@ -121,8 +121,8 @@ async fn inspect(options: Options<'_>) -> Result<(Destination, Cluster, Inventor
     let inventory = Inventory::read(options.inventory.as_deref(), options.ssh).await?;
     let named = options.host.as_ref().map(|host| inventory.way_to(host));
     let (through, cluster) = match named.transpose()? {
-        Some(machine) => (machine.clone(), adopt::look(&machine).await?),
-        None => adopt::find(&options.access.connect().await?, &inventory).await?,
+        Some(machine) => (machine.clone(), adopt::inspect_over_ssh(&machine).await?),
+        None => adopt::find_through_api(&options.access.connect().await?, &inventory).await?,
     };
     Ok((through, cluster, inventory))
 }

@@ -17,20 +17,20 @@ const INTERRUPTED: &str = "the unfinished backup is not usable; run `regent back
 
 /// A backup that was written to this host.
 #[derive(Debug)]
-pub(crate) struct Saved {
-    pub(crate) file: Utf8PathBuf,
-    pub(crate) bytes: u64,
+pub struct Saved {
+    pub file: Utf8PathBuf,
+    pub bytes: u64,
     /// The node that made the backup.
-    pub(crate) node: NodeName,
-    pub(crate) backup: Backup,
+    pub node: NodeName,
+    pub backup: Backup,
     /// Whether that node keeps a copy.
-    pub(crate) is_kept: bool,
+    pub is_kept: bool,
     /// Whether `regent restore` can use it. Otherwise it is for `etcdutl snapshot restore`.
-    pub(crate) is_restorable: bool,
+    pub is_restorable: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BackupFailure {
+pub enum BackupFailure {
     #[error("cannot encrypt a backup: the cluster has no `backup.recipient`")]
     NoRecipient,
     #[error("cannot encrypt a backup: age is not installed on this machine")]
@@ -50,13 +50,13 @@ pub(crate) enum BackupFailure {
 
 /// Why this regent cannot build the Kubernetes version of a backup.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Unbuildable {
+pub enum Unbuildable {
     NoRecipe(KubernetesVersion),
     NoVersion,
 }
 
 /// Makes a backup and writes it to `out`, by default under its own name in the current directory.
-pub(crate) fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, CommandError> {
+pub fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, CommandError> {
     let paths = session.own_paths(LockMode::Look)?;
     let record = Record::read(&paths)?;
     let running = record.as_ref().and_then(Record::running);
@@ -213,7 +213,7 @@ fn warn_of_version(
 }
 
 /// The version that a backup is labelled with, if this regent can build it.
-pub(crate) fn buildable(label: &str) -> Result<KubernetesVersion, Unbuildable> {
+pub fn buildable(label: &str) -> Result<KubernetesVersion, Unbuildable> {
     match KubernetesVersion::any(label) {
         Some(version) if version.is_supported() => Ok(version),
         Some(version) => Err(Unbuildable::NoRecipe(version)),

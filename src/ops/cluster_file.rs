@@ -17,7 +17,7 @@ use regent_model::name::{ClusterName, LabId};
 use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::{KUBERNETES, Plan};
 
-use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
+use crate::referenced_files::{self, ReferencedFileError, mounts};
 
 pub(super) const POD_FAILOVER: &str = "podFailover";
 
@@ -53,7 +53,6 @@ pub struct ClusterFile {
 
 /// An error in reading or validating `cluster.yaml`.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClusterFileError {
     /// A file cannot be read.
     #[error("cannot read {path}")]

@@ -10,7 +10,7 @@ use regent_clients::kubernetes::KubernetesError;
 use regent_infra::lab::LabError;
 use regent_infra::node::NodeError;
 use regent_infra::provider::ProviderError;
-use regent_infra::server_checks::{DescribeError, LookError};
+use regent_infra::server_checks::{DescribeError, InspectionError};
 use regent_infra::site::SiteError;
 use regent_model::file::ReadError;
 use regent_model::name::NodeName;
@@ -32,14 +32,14 @@ use super::kubeconfig::AdminKubeconfigError;
 use super::restore::VersionMismatch;
 use super::rollback::RollbackError;
 use super::up::{LostServerError, UpError};
-use crate::ops::ownership::OwnershipError;
+use crate::ownership::OwnershipError;
 
 /// The state after an interrupt that came before the first change.
-pub(crate) const NOTHING_CHANGED: &str = "nothing was changed";
+pub const NOTHING_CHANGED: &str = "nothing was changed";
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CommandError {
+pub enum CommandError {
     /// The user interrupted the command. `left` describes the state that remains, and how to resume.
     #[error("interrupted")]
     Interrupted { left: String },
@@ -170,7 +170,7 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Resolve(Box<ResolveError>),
     #[error(transparent)]
-    ServerCheck(Box<LookError>),
+    ServerCheck(Box<InspectionError>),
     #[error(transparent)]
     Site(Box<SiteError>),
     #[error(transparent)]
@@ -210,13 +210,13 @@ from_boxed!(CommandError:
     Reconcile(ReconcileError),
     Render(FilesError),
     Resolve(ResolveError),
-    ServerCheck(LookError),
+    ServerCheck(InspectionError),
     Site(SiteError),
     Store(StoreError)
 );
 
 impl CommandError {
-    pub(crate) fn interrupted(left: impl Into<String>) -> Self {
+    pub fn interrupted(left: impl Into<String>) -> Self {
         Self::Interrupted { left: left.into() }
     }
 

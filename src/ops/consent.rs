@@ -38,7 +38,7 @@ impl Session<'_> {
 
 /// The user has not named the cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConsentError {
+pub enum ConsentError {
     #[error("{warning}")]
     Missing {
         cluster: ClusterName,

@@ -18,15 +18,15 @@ use super::{CommandError, LockMode, NOTHING_CHANGED, Session, ownership, servers
 
 /// The result of checking the hosts that run labs.
 #[derive(Debug)]
-pub(crate) struct HostReport {
+pub struct HostReport {
     /// The findings about this host.
-    pub(crate) findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
     /// If `cluster.yaml` names a remote libvirt host: its description, or why it cannot be used.
-    pub(crate) remote: Option<Result<String, CommandError>>,
+    pub remote: Option<Result<String, CommandError>>,
 }
 
 /// Checks what labs need on this host, and on the file's remote libvirt host if it has one.
-pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
+pub fn host(session: &Session) -> Result<HostReport, CommandError> {
     // The file comes first, because the test VM's kernel may be in one of its caches.
     let plan = session.plan().ok();
     if session.require_root().is_ok()
@@ -56,10 +56,7 @@ pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
 /// Checks how a cluster would cope with the loss of a node.
 ///
 /// If neither `access` nor `KUBECONFIG` names a cluster and the file's cluster is up, checks that one, with its disks.
-pub(crate) fn cluster(
-    session: &Session,
-    access: Access<'_>,
-) -> Result<Vec<ClusterFinding>, CommandError> {
+pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFinding>, CommandError> {
     let is_named = access.kubeconfig.is_some()
         || access.context.is_some()
         || std::env::var_os("KUBECONFIG").is_some();
@@ -115,7 +112,7 @@ pub(crate) fn cluster(
             findings.push(fsync.into());
         }
         let api = access.connect().await.ok();
-        let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+        let timeouts = ObserveTimeouts::of(&site.plan);
         let mut observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
         reconcile::add_end_to_end_checks(&site, api.as_ref(), &mut observed).await;
         let disks = reconcile::examine_disks(&site.plan, &observed);
@@ -135,7 +132,7 @@ async fn examine_api(
     plan: Option<&Plan>,
 ) -> Result<Vec<ClusterFinding>, CommandError> {
     let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
-    let mut observed = availability::look(&kubernetes, &endpoint).await?;
+    let mut observed = availability::observe_cluster(&kubernetes, &endpoint).await?;
     let balancers = plan.into_iter().flat_map(Plan::load_balancers);
     observed.balancers = balancers.map(|node| node.name.to_string()).collect();
     let findings =
@@ -149,20 +146,18 @@ async fn examine_api(
 
 /// The options of `regent doctor --ssh`.
 #[derive(Debug)]
-pub(crate) struct ServerOptions<'a> {
-    pub(crate) hosts: &'a [Destination],
-    pub(crate) interface: Option<&'a str>,
-    pub(crate) ssh_config: Option<&'a Utf8Path>,
+pub struct ServerOptions<'a> {
+    pub hosts: &'a [Destination],
+    pub interface: Option<&'a str>,
+    pub ssh_config: Option<&'a Utf8Path>,
     /// Whether to enable IP forwarding where it is off.
-    pub(crate) fix: bool,
+    pub fix: bool,
 }
 
 /// Checks whether servers are ready to become nodes.
-pub(crate) fn servers(
-    session: &Session,
-    options: &ServerOptions,
-) -> Result<Vec<Finding>, CommandError> {
-    let inspect = || server_checks::look(options.hosts, options.interface, options.ssh_config);
+pub fn servers(session: &Session, options: &ServerOptions) -> Result<Vec<Finding>, CommandError> {
+    let inspect =
+        || server_checks::inspect_servers(options.hosts, options.interface, options.ssh_config);
     let mut observed = session.wait(NOTHING_CHANGED, inspect())??;
     if options.fix {
         observed = session.wait("fixes that were applied stay in effect", async {

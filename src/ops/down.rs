@@ -11,17 +11,17 @@ use super::{CommandError, Session, resolve_node, servers};
 
 /// The options of `regent down`.
 #[derive(Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// The cluster to remove. The default is the file's `name`.
-    pub(crate) name: Option<ClusterName>,
+    pub name: Option<ClusterName>,
     /// Nodes whose servers are permanently lost, and are not contacted.
-    pub(crate) lost: Vec<NodeName>,
+    pub lost: Vec<NodeName>,
     /// The cluster's name, as consent to delete a cluster on servers.
-    pub(crate) confirmed: Option<ClusterName>,
+    pub confirmed: Option<ClusterName>,
 }
 
 /// Removes the lab, and returns its name.
-pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, CommandError> {
+pub fn run(session: &Session, options: Options) -> Result<ClusterName, CommandError> {
     let by_file = options.name.is_none() && session.file.is_file();
     let name = match options.name {
         Some(name) => session.named_cluster(name)?,

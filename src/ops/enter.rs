@@ -17,7 +17,7 @@ use super::{OpsError, flags};
 ///
 /// # Errors
 /// When the record is damaged, or the lock file does not fit.
-pub fn kept_image(
+pub fn image_in_use(
     paths: &LabPaths,
     store: &Utf8Path,
     plan: &Plan,
@@ -27,7 +27,7 @@ pub fn kept_image(
         return Ok(Some(image));
     }
     let other = other_image(paths, store, plan)?;
-    let Some((record, image, parts)) = other.filter(|(_, image, _)| image.is_there()) else {
+    let Some((record, image, parts)) = other.filter(|(_, image, _)| image.is_in_store()) else {
         return Ok(None);
     };
     if parts.is_empty() {
@@ -62,7 +62,7 @@ fn image_of_other_source(
         return Ok(None);
     };
     let now = image.source();
-    if !image.is_there() {
+    if !image.is_in_store() {
         return Err(OpsError::OtherSource { now, wanted });
     }
     events.note(format!(
@@ -105,7 +105,7 @@ pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsE
     let source = image::chosen_source(&plan.sources).map_err(ImageError::from)?;
     image::check_architectures(plan, source)?;
     let other = other_image(paths, store, plan)?;
-    let Some((record, image, parts)) = other.filter(|(_, image, _)| !image.is_there()) else {
+    let Some((record, image, parts)) = other.filter(|(_, image, _)| !image.is_in_store()) else {
         return Ok(());
     };
     // A store path's name identifies its content in any store.
@@ -261,7 +261,7 @@ mod tests {
     use regent_testing::{TempDir, assert_contains};
 
     use super::*;
-    use crate::ops::fixture;
+    use crate::fixture;
 
     /// A node recreated at the old version would not start with a flag of the new one. `sort` stands in for etcd.
     #[test]
@@ -313,7 +313,7 @@ mod tests {
         record.image = Some(made_of(&parts));
         write(&record);
         check(&paths, &store, &plan).unwrap();
-        let kept = |events: &Events| kept_image(&paths, &store, &plan, events).unwrap();
+        let kept = |events: &Events| image_in_use(&paths, &store, &plan, events).unwrap();
         assert_eq!(kept(&Events::none()), None);
 
         // A moved store is reported as moved, not as a different image.
@@ -361,7 +361,7 @@ mod tests {
             store.collect(&[], &Events::none()).unwrap().removed.len()
         };
         assert_eq!(collect(), 0);
-        assert!(other.is_there());
+        assert!(other.is_in_store());
         std::fs::remove_dir_all(paths.root()).unwrap();
         assert_eq!(collect(), 2);
     }

@@ -12,7 +12,6 @@ use super::command_error::from_boxed;
 
 /// Why a lab could not be opened, entered or saved. The cluster was not changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpsError {
     /// The lab could not be found, locked or entered.
     #[error(transparent)]
@@ -25,7 +24,7 @@ pub enum OpsError {
     Stopped(ClusterName),
     /// The running cluster cannot be changed to the plan.
     #[error(transparent)]
-    Recipe(#[from] ReconcileError),
+    Reconcile(#[from] ReconcileError),
     /// The node image cannot be determined or built.
     #[error(transparent)]
     Image(#[from] ImageError),

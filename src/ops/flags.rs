@@ -53,7 +53,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::ops::fixture::image;
+    use crate::fixture::image;
 
     /// `sort` stands in for etcd: it also parses all flags before it prints its version.
     #[test]

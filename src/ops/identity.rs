@@ -18,18 +18,18 @@ use super::{CommandError, Session};
 /// The file has the name of a cluster that it does not describe.
 #[derive(Debug, thiserror::Error)]
 #[error("{file} does not describe the existing cluster `{cluster}`: {mismatch}")]
-pub(crate) struct OtherCluster {
+pub struct OtherCluster {
     file: Utf8PathBuf,
-    pub(crate) cluster: ClusterName,
-    pub(crate) mismatch: Mismatch,
+    pub cluster: ClusterName,
+    pub mismatch: Mismatch,
     /// The file that was last applied to that cluster.
-    pub(crate) its_file: Option<Utf8PathBuf>,
+    pub its_file: Option<Utf8PathBuf>,
     /// The `id` with which a file would describe that cluster.
-    pub(crate) its_id: Option<LabId>,
+    pub its_id: Option<LabId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Mismatch {
+pub enum Mismatch {
     #[error("that was created from another file")]
     AnotherFile,
     #[error("they have no server in common")]

@@ -89,7 +89,7 @@ pub(super) fn prepare(
 }
 
 /// The images that a plan pins.
-pub(crate) fn pinned(plan: &Plan) -> Result<ImageDigests, StoreError> {
+pub fn pinned(plan: &Plan) -> Result<ImageDigests, StoreError> {
     let pins = plan.image_cache.iter().flat_map(|cache| &cache.pins);
     pins.map(|(image, digest)| Ok((image.parse()?, digest.parse()?)))
         .collect()
@@ -125,17 +125,17 @@ fn endpoints(registries: &Registries, events: &Events) -> BTreeMap<String, Vec<R
 
 /// The result of `regent lock --images`.
 #[derive(Debug, Serialize)]
-pub(crate) struct Pinned {
+pub struct Pinned {
     /// The lock file, if it changed.
-    pub(crate) wrote: Option<Utf8PathBuf>,
+    pub wrote: Option<Utf8PathBuf>,
     /// The images that the lab has pulled.
-    pub(crate) images: ImageDigests,
+    pub images: ImageDigests,
     /// The pins that were removed.
-    pub(crate) removed: Vec<String>,
+    pub removed: Vec<String>,
 }
 
 /// Pins every image that the running lab has pulled through the cache. With `prune`, removes all other image pins.
-pub(crate) fn pin(session: &Session, prune: bool) -> Result<Pinned, CommandError> {
+pub fn pin(session: &Session, prune: bool) -> Result<Pinned, CommandError> {
     let (opened, _) = session.open_quietly(LockMode::Look)?;
     let images = ImageCache::used_by(&opened.lab.paths().images())?;
     if images.is_empty() && !prune {

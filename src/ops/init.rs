@@ -16,24 +16,24 @@ use regent_model::config::{self, Destination, Diagnostics, KubernetesVersion, Ma
 use regent_model::plan::ElectionTimeout;
 
 use super::{CommandError, Session, newest_patch, servers};
-pub(crate) use from::Inputs;
+pub use from::Inputs;
 
-pub(crate) const NOTHING_WRITTEN: &str = "no file was written";
+pub const NOTHING_WRITTEN: &str = "no file was written";
 
 /// The servers of a new cluster.
 #[derive(Debug)]
-pub(crate) struct Servers {
-    pub(crate) control_plane: Vec<Destination>,
-    pub(crate) workers: Vec<Destination>,
-    pub(crate) endpoint: Ipv4Addr,
+pub struct Servers {
+    pub control_plane: Vec<Destination>,
+    pub workers: Vec<Destination>,
+    pub endpoint: Ipv4Addr,
     /// Whether the endpoint is an existing load balancer.
-    pub(crate) external_endpoint: bool,
+    pub external_endpoint: bool,
     /// The network interface to use. The default is the one that reaches the other servers.
-    pub(crate) interface: Option<String>,
+    pub interface: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InitError {
+pub enum InitError {
     #[error("{0} already exists")]
     Exists(Utf8PathBuf),
     /// One line per server that refused the login.
@@ -45,7 +45,7 @@ pub(crate) enum InitError {
 
 /// Writes the session's file: the commented template, a description of `servers`, or the conversion of `inputs`.
 /// Overwrites only with `force`. Returns the inputs' settings that the file lacks.
-pub(crate) fn run(
+pub fn run(
     session: &Session,
     servers: Option<Servers>,
     inputs: Inputs,
@@ -97,7 +97,7 @@ fn inspect(
     hosts: &[Destination],
     interface: Option<&str>,
 ) -> Result<Vec<server_checks::Machine>, CommandError> {
-    let inspection = server_checks::look(hosts, interface, None);
+    let inspection = server_checks::inspect_servers(hosts, interface, None);
     let inspected = session.wait(NOTHING_WRITTEN, inspection)??;
     if !inspected.closed.is_empty() {
         let failures = inspected

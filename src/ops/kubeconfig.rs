@@ -12,7 +12,7 @@ use regent_reconcile as reconcile;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AdminKubeconfigError {
+pub enum AdminKubeconfigError {
     #[error("the cluster has no kubeconfig yet")]
     Missing,
     #[error("{path} is damaged: {why}")]
@@ -20,17 +20,17 @@ pub(crate) enum AdminKubeconfigError {
 }
 
 /// The paths of the session's lab. Warns if its admin kubeconfig has expired.
-pub(crate) fn locate(session: &Session) -> Result<LabPaths, CommandError> {
+pub fn locate(session: &Session) -> Result<LabPaths, CommandError> {
     let paths = session.own_paths(LockMode::Look)?;
     warn_if_expired(session, &paths);
     Ok(paths)
 }
 
 /// The text of the admin kubeconfig. Fails if it is incomplete: kubectl would then try a cluster on localhost.
-pub(crate) fn admin_kubeconfig(paths: &LabPaths) -> Result<String, CommandError> {
+pub fn admin_kubeconfig(paths: &LabPaths) -> Result<String, CommandError> {
     let path = paths.kubeconfig();
     match std::fs::metadata(&path) {
-        Ok(_) => kubernetes::whole(&path)
+        Ok(_) => kubernetes::read_complete_kubeconfig(&path)
             .map_err(|why| AdminKubeconfigError::Damaged { path, why }.into()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             Err(AdminKubeconfigError::Missing.into())
@@ -48,7 +48,7 @@ pub(super) fn warn_if_expired(session: &Session, paths: &LabPaths) {
 }
 
 /// Signs a client certificate for a user, and returns a kubeconfig with it.
-pub(crate) fn issue(
+pub fn issue(
     session: &Session,
     user: &str,
     group: &str,

@@ -8,7 +8,7 @@ use regent_infra::lab::egress::proxy;
 use regent_infra::lab::services::relay;
 
 /// Runs a service until it is killed.
-pub(crate) fn run(kind: &str, config: &Utf8Path) -> io::Result<()> {
+pub fn run(kind: &str, config: &Utf8Path) -> io::Result<()> {
     match kind {
         relay::KIND => relay::run(config),
         port::KIND => port::run(config),

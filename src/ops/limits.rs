@@ -35,7 +35,10 @@ fn remembered(paths: &LabPaths) -> Vec<Limit> {
 
 /// Inspects the cluster on the control-plane node that answers first. Falls back on the last inspection.
 async fn current(site: &Site) -> Vec<Limit> {
-    let (record, trusted) = (site.lab.record(), kubernetes::trusted(&site.kubeconfig()));
+    let (record, trusted) = (
+        site.lab.record(),
+        kubernetes::trusted_ca(&site.kubeconfig()),
+    );
     let trusted = trusted.as_deref();
     let nodes = record.running().into_iter().flat_map(Plan::control_plane);
     let nodes = nodes.filter_map(|node| site.node(&node.name));

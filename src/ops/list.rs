@@ -12,24 +12,24 @@ use super::{CommandError, Session, ownership};
 /// One lab or cluster.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Entry {
-    pub(crate) name: ClusterName,
+pub struct Entry {
+    pub name: ClusterName,
     /// `running`, `stopping`, `stopped`, `remote` or `damaged`.
-    pub(crate) state: &'static str,
+    pub state: &'static str,
     /// Whether an `up` has yet to finish.
-    pub(crate) unfinished: bool,
-    pub(crate) kubernetes: Option<KubernetesVersion>,
-    pub(crate) driver: Option<Driver>,
+    pub unfinished: bool,
+    pub kubernetes: Option<KubernetesVersion>,
+    pub driver: Option<Driver>,
     /// `private`, a libvirt URI, or the word for servers.
-    pub(crate) connect: Option<String>,
-    pub(crate) nodes: Vec<NodeName>,
-    pub(crate) directory: Utf8PathBuf,
+    pub connect: Option<String>,
+    pub nodes: Vec<NodeName>,
+    pub directory: Utf8PathBuf,
     /// Why the record cannot be read.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Lists the labs of the session's state directory, and the running labs of other state directories.
-pub(crate) fn run(session: &Session) -> Result<Vec<Entry>, CommandError> {
+pub fn run(session: &Session) -> Result<Vec<Entry>, CommandError> {
     if let Some(hidden) = ownership::root_has_labs() {
         session.advise(hidden);
     }
@@ -67,7 +67,7 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::ops::{self, LockMode, OpsError};
+    use crate::{LockMode, OpsError};
 
     /// The record's holder is this process, as after a reboot that gave its PID to another program.
     #[test]
@@ -80,7 +80,7 @@ mod tests {
         assert_eq!((listed.state, listed.unfinished), ("stopped", false));
         assert_eq!(listed.kubernetes, Some(plan.kubernetes));
         assert_eq!(listed.nodes.len(), plan.nodes.len());
-        let opened = ops::open(&paths, LockMode::Look);
+        let opened = crate::open(&paths, LockMode::Look);
         assert!(matches!(opened, Err(OpsError::Stopped(_))), "{opened:?}");
 
         std::fs::write(paths.record(), "{").unwrap();

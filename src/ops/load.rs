@@ -13,7 +13,7 @@ use std::fs;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-pub(crate) use error::LoadError;
+pub use error::LoadError;
 use regent_adopt::limits::Operation;
 use regent_infra::lab::{LabPaths, Record};
 use regent_model::event::{abridged, chain};
@@ -21,7 +21,7 @@ use regent_model::name::NodeName;
 use regent_model::plan::{ImageArchive, Plan};
 use regent_reconcile as reconcile;
 use regent_store::{at, remove};
-pub(crate) use source::Origin;
+pub use source::Origin;
 use source::Source;
 
 use super::referenced_files::qualified_image_name;
@@ -31,14 +31,14 @@ const INTERRUPTED: &str = "some nodes may have the images; run the same command 
 
 /// The result of `regent load`.
 #[derive(Debug, serde::Serialize)]
-pub(crate) struct Loaded {
+pub struct Loaded {
     /// The names under which pods find the images.
-    pub(crate) images: BTreeSet<String>,
-    pub(crate) nodes: Vec<NodeName>,
+    pub images: BTreeSet<String>,
+    pub nodes: Vec<NodeName>,
 }
 
 /// Loads images or archives onto the nodes that answer, and records them for the others.
-pub(crate) fn run(
+pub fn run(
     session: &Session,
     arguments: &[String],
     from: Option<Origin>,
@@ -108,13 +108,13 @@ fn fetch_and_import(
 }
 
 /// The names of the loaded images.
-pub(crate) fn list(session: &Session) -> Result<BTreeSet<String>, CommandError> {
+pub fn list(session: &Session) -> Result<BTreeSet<String>, CommandError> {
     let opened = session.open(LockMode::Look)?;
     Ok(names(&loaded(&opened.plan, opened.lab.paths())))
 }
 
 /// Stops giving loaded images to new nodes. Nodes keep the images that they have.
-pub(crate) fn forget(session: &Session, images: &[String]) -> Result<Vec<String>, CommandError> {
+pub fn forget(session: &Session, images: &[String]) -> Result<Vec<String>, CommandError> {
     let Opened { lab, mut plan, .. } = open(session)?;
     let images: Vec<_> = images.iter().map(|it| qualified_image_name(it)).collect();
     let known = names(&loaded(&plan, lab.paths()));
@@ -134,7 +134,7 @@ pub(crate) fn forget(session: &Session, images: &[String]) -> Result<Vec<String>
 
 /// Adds the images that were loaded into the lab at `paths` to a plan from `cluster.yaml`. They come last, so they
 /// replace the file's images of the same name.
-pub(super) fn carry_over(paths: &LabPaths, plan: &mut Plan) {
+pub(super) fn add_loaded_images(paths: &LabPaths, plan: &mut Plan) {
     let directory = directory(paths);
     plan.images.retain(|archive| !is_in(archive, &directory));
     // The caller reports an unreadable record when it opens the lab.

@@ -11,15 +11,15 @@ use super::{CommandError, NOTHING_CHANGED, Session, newest_patch};
 
 /// The result of checking the lock file.
 #[derive(Debug)]
-pub(crate) struct LockCheck {
+pub struct LockCheck {
     /// The file's path; `None` for the built-in lock file.
-    pub(crate) path: Option<Utf8PathBuf>,
-    pub(crate) packages: usize,
-    pub(crate) problems: Vec<Problem>,
+    pub path: Option<Utf8PathBuf>,
+    pub packages: usize,
+    pub problems: Vec<Problem>,
 }
 
 /// Checks that the lock file matches the build recipes, and that the mirrors have its packages.
-pub(crate) fn check(session: &Session) -> Result<LockCheck, CommandError> {
+pub fn check(session: &Session) -> Result<LockCheck, CommandError> {
     let selected = Selector::new(&session.store).select()?;
     let (mut lock, path) = (selected.lock, selected.path);
     let foreign = Pins::current()?.packages.into_values();
@@ -35,16 +35,16 @@ pub(crate) fn check(session: &Session) -> Result<LockCheck, CommandError> {
 
 /// The result of updating the lock file.
 #[derive(Debug, Serialize)]
-pub(crate) struct Updated {
-    pub(crate) wrote: Utf8PathBuf,
+pub struct Updated {
+    pub wrote: Utf8PathBuf,
     /// The new patch release of each minor version whose pin has moved.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,
+    pub kubernetes: BTreeMap<String, KubernetesVersion>,
 }
 
 /// Resolves every package against the mirrors, moves minor versions of Kubernetes to their newest patch release, and
 /// writes the lock file.
-pub(crate) fn update(session: &Session) -> Result<Updated, CommandError> {
+pub fn update(session: &Session) -> Result<Updated, CommandError> {
     let lock = Selector::new(&session.store).select()?.lock;
     let (events, patches) = (session.events.clone(), newest_patch::Update::new(session)?);
     session.blocking("regent.lock was not changed", move || {
@@ -61,7 +61,7 @@ pub(crate) fn update(session: &Session) -> Result<Updated, CommandError> {
 }
 
 /// Adds a Kubernetes version to a checkout of regent. Returns the versions of the components that come with it.
-pub(crate) fn add_version(
+pub fn add_version(
     session: &Session,
     version: KubernetesVersion,
 ) -> Result<BTreeMap<String, String>, CommandError> {

@@ -11,7 +11,7 @@ use super::{CommandError, LockMode, Opened, Session, resolve_node, resolve_on_si
 
 /// What to do to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeOperation {
+pub enum NodeOperation {
     Inject(Fault),
     /// Start or resume it.
     Start,
@@ -20,7 +20,7 @@ pub(crate) enum NodeOperation {
 }
 
 /// Performs the operation, and returns the node's real name. `confirmed` is the cluster that the user has named.
-pub(crate) fn operate(
+pub fn operate(
     session: &Session<'_>,
     node: NodeName,
     operation: NodeOperation,

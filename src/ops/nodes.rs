@@ -13,10 +13,7 @@ use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 
 /// Returns the name of the node that a user means. `master1` and `worker1` stand for `m1` and `w1`, and those for the
 /// host nodes with these numbers. A node's own name comes first.
-pub(crate) fn resolve_node<'a>(
-    name: NodeName,
-    nodes: impl IntoIterator<Item = &'a NodePlan>,
-) -> NodeName {
+pub fn resolve_node<'a>(name: NodeName, nodes: impl IntoIterator<Item = &'a NodePlan>) -> NodeName {
     let nodes: Vec<_> = nodes.into_iter().collect();
     let find = |name: &NodeName| {
         let own = nodes.iter().find(|node| node.name == *name);
@@ -26,7 +23,7 @@ pub(crate) fn resolve_node<'a>(
     let shorten = |word: &str, letter: &str| {
         let number = name.as_str().strip_prefix(word)?;
         let short: NodeName = format!("{letter}{number}").parse().ok()?;
-        short.is_regents().then_some(short)
+        short.is_generated().then_some(short)
     };
     let short = shorten("master", "m").or_else(|| shorten("worker", "w"));
     let found = find(&name).or_else(|| find(short.as_ref()?));
@@ -71,7 +68,7 @@ pub(crate) fn boot_image(site: &Site) -> Result<NodeImage, CommandError> {
 }
 
 /// `regent logs`: the last `lines` of a node's journal, limited to `units` if any are given.
-pub(crate) fn journal(
+pub fn journal(
     session: &Session,
     node: NodeName,
     units: &[String],

@@ -63,7 +63,7 @@ impl Opened {
     /// When this process does not hold the lab, or can no longer find it.
     pub fn reach(&mut self, wanted: &Plan) -> Result<(), OpsError> {
         if self.lab.record_reachable(wanted)?
-            && let Some(lab) = self.lab.again()?
+            && let Some(lab) = self.lab.reload()?
         {
             self.lab = Arc::new(lab);
         }
@@ -106,7 +106,7 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
     };
     let changes = difference(running, &wanted);
     if changes.is_empty() {
-        if let Some([old, _]) = record.other_ways(&wanted).next() {
+        if let Some([old, _]) = record.changed_ssh_settings(&wanted).next() {
             return Some(format!(
                 "cluster.yaml has new SSH settings for {old}; run `regent up` to apply them"
             ));

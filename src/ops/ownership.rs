@@ -14,7 +14,7 @@ use super::{CommandError, Session};
 
 /// Why this user cannot work on a cluster.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnershipError {
+pub enum OwnershipError {
     #[error(
         "{0} is a container node, and only root can build its image, which has files of several users"
     )]

@@ -43,7 +43,7 @@ fn choose(
 }
 
 /// The patch release that the lock file in `project` pins for the minor version of `version`.
-pub(crate) fn pinned(
+pub fn pinned(
     version: KubernetesVersion,
     project: &Utf8Path,
 ) -> Result<Option<KubernetesVersion>, LockError> {

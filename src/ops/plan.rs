@@ -10,7 +10,7 @@ use regent_reconcile::{self as reconcile, Action};
 use super::CommandError;
 
 /// Describes each step that creates the plan's cluster from nothing.
-pub(crate) fn steps(plan: &Plan) -> Vec<String> {
+pub fn steps(plan: &Plan) -> Vec<String> {
     reconcile::steps(plan)
         .iter()
         .map(Action::describe)
@@ -18,7 +18,7 @@ pub(crate) fn steps(plan: &Plan) -> Vec<String> {
 }
 
 /// Writes every generated file into `out`, replacing an earlier plan's. Returns the number of files.
-pub(crate) fn write_files(plan: &Plan, out: &Utf8Path) -> Result<usize, CommandError> {
+pub fn write_files(plan: &Plan, out: &Utf8Path) -> Result<usize, CommandError> {
     let files = render::files(plan, &steps(plan))?;
     remove_node_files(out)?;
     for (path, text) in &files {
@@ -49,7 +49,9 @@ fn remove_node_files(out: &Utf8Path) -> Result<(), CommandError> {
             let is_host =
                 ["kubeadm-init.yaml", "kubeadm-join.yaml"].map(|it| path.join(it).exists());
             if is_host == [false; 2]
-                && !name.parse::<NodeName>().is_ok_and(|name| name.is_regents())
+                && !name
+                    .parse::<NodeName>()
+                    .is_ok_and(|name| name.is_generated())
             {
                 continue;
             }

@@ -20,7 +20,7 @@ const STOP_INTERRUPTED: &str = "the data is kept; run `regent stop` again to fin
 const START_INTERRUPTED: &str = "the data is kept; run `regent start` again to finish";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PowerError {
+pub enum PowerError {
     #[error("there is no lab or cluster `{name}`")]
     NoLab {
         name: ClusterName,
@@ -42,14 +42,14 @@ pub(crate) enum PowerError {
 
 /// The result of `stop` or `start`.
 #[derive(Debug)]
-pub(crate) struct Switched {
-    pub(crate) name: ClusterName,
+pub struct Switched {
+    pub name: ClusterName,
     /// False if the lab was in that state already.
-    pub(crate) changed: bool,
+    pub changed: bool,
 }
 
 /// Shuts the nodes down, and ends the lab's processes. The default `name` is the file's.
-pub(crate) fn stop(session: &Session, name: Option<ClusterName>) -> Result<Switched, CommandError> {
+pub fn stop(session: &Session, name: Option<ClusterName>) -> Result<Switched, CommandError> {
     let (paths, _) = find(session, name)?;
     Ok(Switched {
         changed: switch_off(session, &paths)?,
@@ -58,10 +58,7 @@ pub(crate) fn stop(session: &Session, name: Option<ClusterName>) -> Result<Switc
 }
 
 /// Brings the lab to its recorded plan, and waits until it is healthy. Takes only the name from the file.
-pub(crate) fn start(
-    session: &Session,
-    name: Option<ClusterName>,
-) -> Result<Switched, CommandError> {
+pub fn start(session: &Session, name: Option<ClusterName>) -> Result<Switched, CommandError> {
     let by_file = name.is_none();
     let (paths, record) = find(session, name)?;
     let (recorded, _) = startable(&record)?;
@@ -129,7 +126,7 @@ fn startable(record: &Record) -> Result<(&Plan, &NodeImage), PowerError> {
     let plan = record
         .settled()
         .ok_or_else(|| PowerError::Unfinished(name()))?;
-    let image = record.image.as_ref().filter(|image| image.is_there());
+    let image = record.image.as_ref().filter(|image| image.is_in_store());
     Ok((plan, image.ok_or_else(|| PowerError::NoImage(name()))?))
 }
 

@@ -10,7 +10,7 @@ use super::Session;
 use super::verify::VerificationError;
 
 /// Probes the cluster. `labels` go on every object that the probes create.
-pub(crate) fn run(
+pub fn run(
     session: &Session<'_>,
     cluster: Access<'_>,
     watched: &Watched,

@@ -18,10 +18,10 @@ use super::{CommandError, LockMode, Session, admin_kubeconfig, resolve_node};
 
 /// A command with `KUBECONFIG` set, ready for the user's arguments.
 #[derive(Debug)]
-pub(crate) struct Program {
-    pub(crate) command: Command,
+pub struct Program {
+    pub command: Command,
     /// The lab, which must stay open while the command runs.
-    pub(crate) lab: Arc<Lab>,
+    pub lab: Arc<Lab>,
 }
 
 impl Program {
@@ -36,7 +36,7 @@ impl Program {
 }
 
 /// Any program, in the lab's network.
-pub(crate) fn exec(session: &Session, program: &str) -> Result<Program, CommandError> {
+pub fn exec(session: &Session, program: &str) -> Result<Program, CommandError> {
     let lab = session.open(LockMode::Look)?.lab;
     warn_if_expired(session, lab.paths());
     let command = lab.command(program);
@@ -44,7 +44,7 @@ pub(crate) fn exec(session: &Session, program: &str) -> Result<Program, CommandE
 }
 
 /// The kubectl of the nodes' image, or the host's if the cluster was only adopted.
-pub(crate) fn kubectl(session: &Session) -> Result<Program, CommandError> {
+pub fn kubectl(session: &Session) -> Result<Program, CommandError> {
     let opened = session.open(LockMode::Look)?;
     let image = opened.record.image.as_ref();
     let kubectl = image.and_then(|image| image.program("kubectl", Architecture::Amd64).ok());
@@ -58,7 +58,7 @@ pub(crate) fn kubectl(session: &Session) -> Result<Program, CommandError> {
 }
 
 /// The host's `ssh`, set up to log in to a node as root.
-pub(crate) fn ssh(session: &Session, node: NodeName) -> Result<Program, CommandError> {
+pub fn ssh(session: &Session, node: NodeName) -> Result<Program, CommandError> {
     let opened = session.open(LockMode::Look)?;
     let name = resolve_node(node, opened.record.nodes());
     let node = opened

@@ -13,7 +13,7 @@ use super::{BackupSource, Naming, OpsError, Session};
 
 /// What is rehearsed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// `regent up` with the current `cluster.yaml`.
     Up,
     /// `regent up`, as if `cluster.yaml` named this version.
@@ -24,24 +24,24 @@ pub(crate) enum Subject {
 }
 
 /// What to rehearse, and how.
-pub(crate) struct Request {
-    pub(crate) subject: Subject,
+pub struct Request {
+    pub subject: Subject,
     /// The longest outage that a command may cause.
-    pub(crate) budget: Limit,
+    pub budget: Limit,
     /// How long a command may take.
-    pub(crate) timeout: Limit,
+    pub timeout: Limit,
     /// The directory in which the run gets its own.
-    pub(crate) out: Utf8PathBuf,
+    pub out: Utf8PathBuf,
     /// Whether the twin stays afterwards.
-    pub(crate) keep: bool,
+    pub keep: bool,
     /// The backup that the twin gets its data from.
-    pub(crate) backup: Option<BackupSource>,
+    pub backup: Option<BackupSource>,
     /// Whether the backup's Secrets are deleted in the twin first.
-    pub(crate) without_secrets: bool,
+    pub without_secrets: bool,
 }
 
 /// Rehearses, and returns what `show` makes of the run. `show` is called before the twin is removed, which can fail.
-pub(crate) fn run<T: Send>(
+pub fn run<T: Send>(
     session: &Session<'_>,
     mut request: Request,
     show: impl FnOnce(&Run) -> T + Send,
@@ -110,7 +110,7 @@ pub(crate) fn run<T: Send>(
     Twin { plan, backup, keep }.run(session, |session, opened| {
         session.on_opened(opened, async |site| {
             if backup.is_some() {
-                let separated = reconcile::part_secrets(&site, request.without_secrets);
+                let separated = reconcile::separate_twin_secrets(&site, request.without_secrets);
                 session.or_interrupt(twin::UNTOUCHED, separated).await??;
             }
             let run = match &fault {

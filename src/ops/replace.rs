@@ -8,12 +8,11 @@ use regent_store::image::NodeImage;
 
 use super::nodes::known_node;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, limits};
-use crate::ops;
 
 const INTERRUPTED: &str = "progress is kept; run `regent up` to bring the node back";
 
 /// Drains, deletes and recreates a node. Returns its resolved name.
-pub(crate) fn run(
+pub fn run(
     session: &Session,
     node: NodeName,
     overrides: Overrides,
@@ -22,7 +21,7 @@ pub(crate) fn run(
     session.on_site(INTERRUPTED, LockMode::Change, async |mut site| {
         let name = known_node(&site.plan, node)?;
         if let Some(image) = &completed {
-            ops::retain(&site.lab, &session.store, image)?;
+            crate::retain(&site.lab, &session.store, image)?;
         }
         limits::require_rejoin(&site, &name).await?;
         site.overrides = overrides;
@@ -32,7 +31,7 @@ pub(crate) fn run(
 }
 
 /// Runs the preflight, and returns the steps that [`run`] would take.
-pub(crate) fn preview(
+pub fn preview(
     session: &Session,
     node: NodeName,
     overrides: Overrides,

@@ -12,36 +12,35 @@ use regent_reconcile::{self as reconcile, BackupError, OpenedBackup, Preview, Re
 use regent_store::image::NodeImage;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, known_nodes, limits};
-use crate::ops;
 
 const INTERRUPTED: &str =
     "progress is kept; run `regent restore` again to resume, or `regent up` once etcd has a quorum";
 
 /// An encrypted backup and its key.
 #[derive(Debug, Clone)]
-pub(crate) struct BackupSource {
-    pub(crate) from: Utf8PathBuf,
+pub struct BackupSource {
+    pub from: Utf8PathBuf,
     /// The age identity file.
-    pub(crate) identity: Utf8PathBuf,
+    pub identity: Utf8PathBuf,
     /// A kubeconfig of the cluster that the backup must belong to. The default is the lab's own.
-    pub(crate) known_by: Option<Utf8PathBuf>,
+    pub known_by: Option<Utf8PathBuf>,
 }
 
 /// A valid backup of another Kubernetes version than the plan's, with the facts that the hints need.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub(crate) struct VersionMismatch {
-    pub(crate) error: BackupError,
+pub struct VersionMismatch {
+    pub error: BackupError,
     /// The backup's version, such as `v1.36.3`.
-    pub(crate) version: String,
-    pub(crate) backup: BackupSource,
-    pub(crate) plan: Plan,
-    pub(crate) lab_exists: bool,
+    pub version: String,
+    pub backup: BackupSource,
+    pub plan: Plan,
+    pub lab_exists: bool,
 }
 
 impl BackupSource {
     /// The checks that need neither age nor a cluster.
-    pub(crate) fn check(&self) -> Result<(), BackupError> {
+    pub fn check(&self) -> Result<(), BackupError> {
         OpenedBackup::check_files(&self.from, &self.identity)
     }
 
@@ -70,10 +69,10 @@ impl BackupSource {
 
 /// The options of `regent restore`.
 #[derive(Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// Nodes whose etcd data the user gives up.
-    pub(crate) accept_data_loss: Vec<NodeName>,
-    pub(crate) backup: Option<BackupSource>,
+    pub accept_data_loss: Vec<NodeName>,
+    pub backup: Option<BackupSource>,
 }
 
 impl Options {
@@ -91,13 +90,13 @@ impl Options {
 }
 
 /// Restores etcd's quorum, and then reconciles the cluster.
-pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
+pub fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
     options.backup.iter().try_for_each(BackupSource::check)?;
     limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;
     session.on_site(INTERRUPTED, LockMode::Change, async |site| {
         if let Some(image) = &built {
-            ops::retain(&site.lab, &session.store, image)?;
+            crate::retain(&site.lab, &session.store, image)?;
         }
         let image = boot_image(&site)?;
         let backup = options.open_backup(&site, &image)?;
@@ -107,7 +106,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, Comma
 }
 
 /// The steps that [`run`] would take.
-pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
+pub fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
     options.backup.iter().try_for_each(BackupSource::check)?;
     limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;

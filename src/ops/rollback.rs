@@ -10,14 +10,14 @@ use super::{CommandError, LockMode, Opened, Session};
 const INTERRUPTED: &str = "progress is kept; run `regent rollback` to resume, or `regent up` to apply the change after all";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RollbackError {
+pub enum RollbackError {
     #[error("nothing to roll back to: the cluster's first `up` has not finished")]
     NeverApplied,
     #[error("nothing to roll back: the last `up` finished")]
     Finished,
 }
 
-pub(crate) fn run(session: &Session, overrides: Overrides) -> Result<(), CommandError> {
+pub fn run(session: &Session, overrides: Overrides) -> Result<(), CommandError> {
     let opened = session.open(LockMode::Change)?;
     let plan = previous_plan(&opened.record)?.clone();
     session.on_opened(Opened { plan, ..opened }, async |mut site| {

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use futures::future::join;
 use regent_infra::host_checks::{Finding, State};
 use regent_infra::lab::{Lab, LabPaths, Record};
-use regent_infra::server_checks::{self, LookError, Seen};
+use regent_infra::server_checks::{self, InspectedServers, InspectionError};
 use regent_model::config::MachineAddress;
 use regent_model::event::chain;
 use regent_model::fan_out::on_nodes;
@@ -62,7 +62,7 @@ pub(super) fn check_converted(
     if nodes.is_empty() {
         return Ok(());
     }
-    let look = server_checks::look_at_nodes_with(&plan.layout, nodes, &[]);
+    let look = server_checks::inspect_nodes(&plan.layout, nodes, &[]);
     let inspection = join(look, server_checks::host_obstacles(plan, nodes));
     let (servers, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
     let mut servers = servers?;
@@ -82,11 +82,11 @@ fn require_ready(
 ) -> Result<(), CommandError> {
     for Finding { subject, state } in findings {
         match state {
-            State::Missing { what, mend: remedy } => {
+            State::Missing { what, remedy } => {
                 problems.push(format!("{subject}: {what}"));
                 remedies.push(format!("{subject}: {remedy}"));
             }
-            State::Doubtful { what, mend: remedy } => {
+            State::Doubtful { what, remedy } => {
                 session.events.warn(format!("{subject}: {what}; {remedy}"));
             }
             State::Fine { .. } => {}
@@ -104,11 +104,11 @@ async fn inspect(
     nodes: &[&NodePlan],
     members: &[&NodePlan],
     address: Option<Ipv4Addr>,
-) -> Result<(Seen, bool), LookError> {
+) -> Result<(InspectedServers, bool), InspectionError> {
     // Only a load balancer is sure to be in the address's subnet.
     let mut balancers = nodes.iter().filter(|node| node.balances());
     let first = balancers.find_map(|node| node.machine.as_ref());
-    let look = server_checks::look_at_nodes_with(layout, nodes, members);
+    let look = server_checks::inspect_nodes(layout, nodes, members);
     let (Some(address), Some(first)) = (address, first) else {
         return Ok((look.await?, false));
     };
@@ -135,14 +135,17 @@ pub(super) fn record_ssh_settings(
     let record = Record::read(paths)?;
     let changed: Vec<_> = record
         .iter()
-        .flat_map(|record| record.other_ways(plan))
+        .flat_map(|record| record.changed_ssh_settings(plan))
         .collect();
     if changed.is_empty() {
         return Ok(());
     }
     let broken = changed.into_iter().map(async |[old, new]| {
-        let why = server_checks::lets_in(new).await.err()?;
-        server_checks::lets_in(old).await.ok().map(|()| chain(&why))
+        let why = server_checks::check_login(new).await.err()?;
+        server_checks::check_login(old)
+            .await
+            .ok()
+            .map(|()| chain(&why))
     });
     let broken = session.wait(NOTHING_CHANGED, on_nodes(broken))?;
     let broken: Vec<_> = broken.into_iter().flatten().collect();
@@ -159,14 +162,14 @@ pub(super) fn login_failures<'a>(
 ) -> Result<Vec<String>, CommandError> {
     let logins = session.wait(
         NOTHING_CHANGED,
-        on_nodes(servers.map(server_checks::lets_in)),
+        on_nodes(servers.map(server_checks::check_login)),
     )?;
     let failures = logins.into_iter().filter_map(Result::err);
     Ok(failures.map(|error| chain(&error)).collect())
 }
 
 /// Notes which network interface the cluster uses on each server.
-pub(super) fn note_interfaces(session: &Session, servers: &Seen) {
+pub(super) fn note_interfaces(session: &Session, servers: &InspectedServers) {
     for machine in servers.machines.iter().filter(|machine| machine.own) {
         let (host, place) = (&machine.host, machine.place());
         session

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
-pub(crate) use servers::Naming;
+pub use servers::Naming;
 
 use regent_infra::lab::{LabError, Record};
 use regent_model::config::{
@@ -31,13 +31,13 @@ use super::cluster_file::{self, ClusterFile, ClusterFileError, Head, POD_FAILOVE
 use super::{CommandError, LockMode, identity, load};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
-pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";
+pub const FILE_VARIABLE: &str = "REGENT_FILE";
 
 /// The variable that makes `up` print every step instead of phases. A matrix's `after:` waits for a step's line.
-pub(crate) const STEPS_VARIABLE: &str = "REGENT_SHOW_STEPS";
+pub const STEPS_VARIABLE: &str = "REGENT_SHOW_STEPS";
 
 /// The output that a use case needs in addition to events. The command line implements it.
-pub(crate) trait Frontend: Sync {
+pub trait Frontend: Sync {
     /// Shows the warnings about `cluster.yaml`.
     fn file_warnings(&self, warnings: &Diagnostics);
     /// Appends all events, earlier ones included, to the file at `path`.
@@ -52,25 +52,25 @@ pub(crate) trait Frontend: Sync {
 
 /// The environment of one command.
 #[derive(Clone)]
-pub(crate) struct Session<'a> {
+pub struct Session<'a> {
     /// The path of `cluster.yaml`.
-    pub(crate) file: Utf8PathBuf,
+    pub file: Utf8PathBuf,
     /// The state directory; absolute.
-    pub(crate) state: Utf8PathBuf,
+    pub state: Utf8PathBuf,
     /// The store; absolute.
-    pub(crate) store: Utf8PathBuf,
+    pub store: Utf8PathBuf,
     /// Whether the command works on the cluster's twin.
-    pub(crate) twin: bool,
+    pub twin: bool,
     /// Overrides the file's Kubernetes version for the twin.
-    pub(crate) twin_kubernetes: Option<KubernetesVersion>,
+    pub twin_kubernetes: Option<KubernetesVersion>,
     /// Whether events go to standard output as JSON. Advisory warnings are then omitted, to keep the result parsable.
-    pub(crate) json: bool,
-    pub(crate) events: Events,
+    pub json: bool,
+    pub events: Events,
     /// Cancelled when the user interrupts the command.
-    pub(crate) interrupt: CancellationToken,
-    pub(crate) frontend: &'a dyn Frontend,
+    pub interrupt: CancellationToken,
+    pub frontend: &'a dyn Frontend,
     /// The user's checks, once [`checks`](Self::checks) has read them.
-    pub(crate) checks: Arc<OnceLock<Checks>>,
+    pub checks: Arc<OnceLock<Checks>>,
 }
 
 impl Session<'_> {
@@ -84,7 +84,7 @@ impl Session<'_> {
     }
 
     /// Reads `cluster.yaml` and the files that it names. The cluster must fit into `machine`.
-    pub(crate) fn read_file(&self, machine: &Machine) -> Result<ClusterFile, CommandError> {
+    pub fn read_file(&self, machine: &Machine) -> Result<ClusterFile, CommandError> {
         self.read_file_naming(machine, Naming::default())
     }
 
@@ -156,12 +156,12 @@ impl Session<'_> {
         self.name_servers(&mut file, naming)?;
         let plan = &file.plan;
         Caches::set(&self.store, &plan.caches, &plan.registries, OnMiss::Build);
-        load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
+        load::add_loaded_images(&self.paths(&file.plan.cluster), &mut file.plan);
         if self.twin {
             // A twin's nodes are containers in any case, so it has nothing to convert.
             let converted = std::mem::take(&mut file.converted);
             file.plan = derive::twin(&derive::with_containers(&file.plan, &converted))?;
-            load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
+            load::add_loaded_images(&self.paths(&file.plan.cluster), &mut file.plan);
         }
         Ok(file)
     }
@@ -175,7 +175,7 @@ impl Session<'_> {
     }
 
     /// The cluster's name, even if the rest of the file is invalid. [`LockMode::Change`] also requires consent.
-    pub(crate) fn cluster_name(&self, mode: LockMode) -> Result<ClusterName, CommandError> {
+    pub fn cluster_name(&self, mode: LockMode) -> Result<ClusterName, CommandError> {
         let head = self.head()?;
         if mode == LockMode::Change {
             self.require_consent(head.changes)?;
@@ -207,7 +207,7 @@ impl Session<'_> {
     }
 
     /// The file's plan, without checking that it fits this host.
-    pub(crate) fn plan(&self) -> Result<Plan, CommandError> {
+    pub fn plan(&self) -> Result<Plan, CommandError> {
         Ok(self.read_file(&Machine::default())?.plan)
     }
 
@@ -220,7 +220,7 @@ impl Session<'_> {
     }
 
     /// Fails unless the process runs as root. Call it before a long build.
-    pub(crate) fn require_root(&self) -> Result<(), CommandError> {
+    pub fn require_root(&self) -> Result<(), CommandError> {
         match rustix::process::geteuid().is_root() {
             true => Ok(()),
             false => Err(CommandError::NotRoot),

@@ -14,7 +14,6 @@ use regent_infra::provider::{self, DomainState};
 use regent_infra::site::Site;
 use regent_model::event::{Events, chain};
 use regent_model::name::SnapshotName;
-use regent_model::node_time;
 use regent_model::plan::Plan;
 use regent_reconcile::{self as reconcile, ReconcileError, UpOptions};
 use regent_store::image::{self, NodeImage};
@@ -22,7 +21,7 @@ use regent_store::image::{self, NodeImage};
 use super::{CommandError, LockMode, OpsError, Session};
 
 /// Saves a snapshot of the session's lab. Returns it, and how long the nodes were paused.
-pub(crate) fn create(
+pub fn create(
     session: &Session,
     name: &SnapshotName,
 ) -> Result<(Snapshot, Duration), CommandError> {
@@ -35,7 +34,7 @@ pub(crate) fn create(
 /// Restores a snapshot and waits until the cluster is healthy. Returns when its API first answered.
 ///
 /// The calling thread stays in the lab's network.
-pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant, CommandError> {
+pub fn restore(session: &Session, name: &SnapshotName) -> Result<Instant, CommandError> {
     let left = "the snapshot is intact; run `regent snapshot restore` again, or `regent up` if the nodes have begun to start";
     session.require_root()?;
     let paths = session.own_paths(LockMode::Change)?;
@@ -43,7 +42,7 @@ pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant,
     let (lab, plan, image) = {
         let (paths, store) = (paths.clone(), session.store.clone());
         let (name, events) = (name.clone(), session.events.clone());
-        session.blocking(left, move || put_back(&paths, &store, &name, &events))??
+        session.blocking(left, move || restore_files(&paths, &store, &name, &events))??
     };
     session.note_applied_file(&paths)?;
     session.frontend.record_events(&paths.events());
@@ -53,12 +52,12 @@ pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant,
 }
 
 /// The lab's snapshots, and an error for each one that is damaged.
-pub(crate) fn list(session: &Session) -> Result<(Vec<Snapshot>, Vec<LabError>), CommandError> {
+pub fn list(session: &Session) -> Result<(Vec<Snapshot>, Vec<LabError>), CommandError> {
     session.require_root()?;
     Ok(Snapshot::all(&session.own_paths(LockMode::Look)?))
 }
 
-pub(crate) fn remove(session: &Session, name: &SnapshotName) -> Result<(), CommandError> {
+pub fn remove(session: &Session, name: &SnapshotName) -> Result<(), CommandError> {
     session.require_root()?;
     let paths = session.own_paths(LockMode::Look)?;
     require_own_snapshot(session, &paths, name)?;
@@ -160,13 +159,13 @@ fn warn<E: Error>(site: &Site, problem: &str, results: Vec<Result<(), E>>) {
 ///
 /// # Errors
 /// When there is no such snapshot, or another process holds the lab.
-pub fn put_back(
+pub fn restore_files(
     paths: &LabPaths,
     store: &Utf8Path,
     name: &SnapshotName,
     events: &Events,
 ) -> Result<(Lab, Plan, NodeImage), OpsError> {
-    Snapshot::put_back(paths, name, events)?;
+    Snapshot::restore_directory(paths, name, events)?;
     let record = Record::read(paths)?;
     let known = record
         .as_ref()
@@ -177,7 +176,7 @@ pub fn put_back(
     Ok((lab, plan, image))
 }
 
-/// Starts a lab after [`put_back`], and waits until it is healthy. Returns when its API first answered.
+/// Starts a lab after [`restore_files`], and waits until it is healthy. Returns when its API first answered.
 ///
 /// # Errors
 /// As for [`reconcile::up`].

@@ -31,7 +31,7 @@ pub struct Report {
 }
 
 /// The status of the session's cluster.
-pub(crate) fn run(session: &Session) -> Result<Report, CommandError> {
+pub fn run(session: &Session) -> Result<Report, CommandError> {
     let (opened, differs) = session.open_quietly(LockMode::Look)?;
     let record = opened.record.clone();
     session.on_opened(opened, async |site| {
@@ -53,8 +53,8 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
     if let Some(refused) = refused {
         // Without a client the check blames a missing kubeconfig. Report why the existing one failed.
         for check in &mut status.checks {
-            if check.is(regent_reconcile::CheckKind::Api) && check.missing.is_some() {
-                check.missing = Some(refused.clone());
+            if check.kind == regent_reconcile::CheckKind::Api && check.problem.is_some() {
+                check.problem = Some(refused.clone());
             }
         }
     }

@@ -13,7 +13,7 @@ const INTERRUPTED: &str =
     "finished work is kept and the store is consistent; run the same command to resume";
 
 /// Builds the node image, the add-ons and the client-go probe of the session's cluster.
-pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
+pub fn build(session: &Session) -> Result<NodeImage, CommandError> {
     let plan = session.plan()?;
     let image = session.image(&plan)?;
     session.addon_images(&plan, &image)?;
@@ -38,7 +38,7 @@ pub(super) fn finish_building(session: &Session) {
 }
 
 /// Rebuilds every part of the node image, and compares it with the stored copy.
-pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, CommandError> {
+pub fn check_reproducible(session: &Session) -> Result<Vec<Checked>, CommandError> {
     let plan = session.plan()?;
     let source = session.resolve_source(&plan)?;
     on_store(session, move |store, events| {
@@ -49,24 +49,24 @@ pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, Comm
     })
 }
 
-pub(crate) fn list(session: &Session) -> Result<Vec<Registration>, CommandError> {
+pub fn list(session: &Session) -> Result<Vec<Registration>, CommandError> {
     on_store(session, |store, _| Ok(store.list()?))
 }
 
 /// The tags in the image cache.
-pub(crate) fn list_images(session: &Session) -> Result<Vec<CachedImage>, CommandError> {
+pub fn list_images(session: &Session) -> Result<Vec<CachedImage>, CommandError> {
     on_store(session, |store, _| Ok(ImageCache::of(store.root()).list()?))
 }
 
 /// Compares every file of the image cache with its digest. Removes the damaged ones, and returns their digests.
-pub(crate) fn verify_images(session: &Session) -> Result<Vec<Digest>, CommandError> {
+pub fn verify_images(session: &Session) -> Result<Vec<Digest>, CommandError> {
     on_store(session, |store, _| {
         Ok(ImageCache::of(store.root()).verify()?)
     })
 }
 
 /// Removes the cached images that no lab and no lock file needs, and returns their size.
-pub(crate) fn collect_images(session: &Session) -> Result<u64, CommandError> {
+pub fn collect_images(session: &Session) -> Result<u64, CommandError> {
     on_store(session, |store, events| {
         let pins = image::Pins::current()?.images;
         Ok(ImageCache::of(store.root()).collect(&pins, events)?)
@@ -74,12 +74,12 @@ pub(crate) fn collect_images(session: &Session) -> Result<u64, CommandError> {
 }
 
 /// Compares every path with its hash, and removes the damaged ones.
-pub(crate) fn verify(session: &Session) -> Result<Vec<Finding>, CommandError> {
+pub fn verify(session: &Session) -> Result<Vec<Finding>, CommandError> {
     on_store(session, |store, events| Ok(store.verify(events)?))
 }
 
 /// Removes the paths that no lab and no lock file needs.
-pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandError> {
+pub fn collect_garbage(session: &Session) -> Result<Collected, CommandError> {
     on_store(session, |store, events| {
         // Both locks count: `--locked` needs the pinned packages, which the mirrors may have dropped.
         let (pinned, _) = Lock::current()?;

@@ -24,23 +24,20 @@ type Group = BTreeSet<StorePath>;
 /// The result of a transfer.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Transfer {
+pub struct Transfer {
     /// Every store path that the command covers.
-    pub(crate) paths: Group,
+    pub paths: Group,
     /// How many of them the destination lacked.
-    pub(crate) transferred: usize,
+    pub transferred: usize,
     /// The size of what was uploaded or written.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) bytes: Option<u64>,
+    pub bytes: Option<u64>,
     /// The lock file, if it was changed.
-    pub(crate) lock_file: Option<Utf8PathBuf>,
+    pub lock_file: Option<Utf8PathBuf>,
 }
 
 /// Uploads what the cluster needs to `cache`, or to the file's first one, and pins it.
-pub(crate) fn push(
-    session: &Session,
-    cache: Option<BinaryCache>,
-) -> Result<Transfer, CommandError> {
+pub fn push(session: &Session, cache: Option<BinaryCache>) -> Result<Transfer, CommandError> {
     let file = session.read_file(&Machine::default())?;
     let address = cache.or_else(|| file.plan.caches.first().cloned());
     let address = address.ok_or(StoreError::Bundle(BundleError::NoCache))?;
@@ -69,10 +66,7 @@ pub(crate) fn push(
 }
 
 /// Downloads what the cluster needs from `cache`, or from the file's caches. Builds nothing.
-pub(crate) fn pull(
-    session: &Session,
-    cache: Option<BinaryCache>,
-) -> Result<Transfer, CommandError> {
+pub fn pull(session: &Session, cache: Option<BinaryCache>) -> Result<Transfer, CommandError> {
     let file = session.read_file(&Machine::default())?;
     let caches = cache.map_or_else(|| file.plan.caches.clone(), |cache| vec![cache]);
     if caches.is_empty() {
@@ -90,7 +84,7 @@ pub(crate) fn pull(
 }
 
 /// Writes what the cluster needs into the file `out`, and pins it.
-pub(crate) fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, CommandError> {
+pub fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, CommandError> {
     let file = session.read_file(&Machine::default())?;
     let target = regent_model::file::writable(out).map_err(CommandError::cannot_write(out))?;
     Bundle::check_replaceable(&target)?;
@@ -116,7 +110,7 @@ pub(crate) fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, Comm
 }
 
 /// Adds a bundle to the store, and its pins to the lock file. With `locked`, the lock file must pin every path already.
-pub(crate) fn import(
+pub fn import(
     session: &Session,
     file: Utf8PathBuf,
     locked: bool,

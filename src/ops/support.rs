@@ -46,7 +46,7 @@ const LONGEST_LOG: u64 = 4 << 20;
 type Entry = (String, String);
 
 /// Writes the archive, for the user who has called `sudo`. A lab that cannot be opened is only a warning.
-pub(crate) fn write_archive(session: &Session, out: &Utf8Path) -> Result<(), CommandError> {
+pub fn write_archive(session: &Session, out: &Utf8Path) -> Result<(), CommandError> {
     // Reading the checks makes their secrets known. An invalid file must not prevent the archive.
     let _ = session.checks();
     let findings = doctor::host(session)?.findings;

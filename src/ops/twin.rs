@@ -13,15 +13,15 @@ use regent_verify::Operation;
 
 use super::verify::{Refusal, VerificationError};
 use super::{BackupSource, Session};
-use crate::ops::{self, LockMode, Opened};
+use crate::{LockMode, Opened};
 
 type Result<T> = std::result::Result<T, VerificationError>;
 
 /// The variable that directs a `regent` command to the twin.
-pub(crate) const TWIN_VARIABLE: &str = "REGENT_TWIN";
+pub const TWIN_VARIABLE: &str = "REGENT_TWIN";
 
 /// The variable that overrides the Kubernetes version of `cluster.yaml` in the twin.
-pub(crate) const TWIN_KUBERNETES_VARIABLE: &str = "REGENT_TWIN_KUBERNETES";
+pub const TWIN_KUBERNETES_VARIABLE: &str = "REGENT_TWIN_KUBERNETES";
 
 /// The state after an interrupt.
 pub(super) const UNTOUCHED: &str = "the real cluster was not touched";
@@ -59,11 +59,11 @@ impl Twin<'_> {
         let create_and_work = || {
             in_twin.events.note("creating the cluster's twin");
             let defaults = (&UpOptions::default(), Default::default());
-            ops::up::apply(&in_twin, &paths, plan, defaults, backup, UNTOUCHED)?;
-            work(&in_twin, ops::open(&paths, LockMode::Change)?)
+            crate::up::apply(&in_twin, &paths, plan, defaults, backup, UNTOUCHED)?;
+            work(&in_twin, crate::open(&paths, LockMode::Change)?)
         };
         // A thread cannot leave a lab's network, so the work gets its own. The twin is removed even if it panics.
-        let outcome = catch_unwind(AssertUnwindSafe(|| ops::on_own_thread(create_and_work)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| crate::on_own_thread(create_and_work)));
         let outcome = outcome.unwrap_or(Err(VerificationError::TwinPanicked));
         if !keep {
             remove(&paths, &session.events)?;
@@ -111,7 +111,7 @@ fn remove(paths: &LabPaths, events: &Events) -> Result<()> {
     let wait = Wait::new(REMOVAL_TIMEOUT, Duration::from_millis(200));
     loop {
         let removed = Lab::down(paths, events);
-        if (removed.is_ok() && !paths.root().exists()) || !wait.again_blocking() {
+        if (removed.is_ok() && !paths.root().exists()) || !wait.pause_for_retry_blocking() {
             return Ok(removed?);
         }
     }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use camino::Utf8PathBuf;
 
 use conversion::Conversions;
-pub(crate) use host::HostSetup;
-pub(crate) use lost_servers::LostServerError;
+pub use host::HostSetup;
+pub use lost_servers::LostServerError;
 
 use regent_infra::lab::access::{self, AccessStatus};
 use regent_infra::lab::egress::HostProxy;
@@ -31,8 +31,7 @@ use super::{
     BackupSource, CommandError, LockMode, Naming, OpsError, Session, known_nodes, ownership,
     servers,
 };
-use crate::ops;
-use crate::ops::cluster_file::ClusterFile;
+use crate::cluster_file::ClusterFile;
 
 const INTERRUPTED: &str = "progress is kept; run `regent up` to resume";
 
@@ -42,22 +41,22 @@ const INTERRUPTED_WITH_BACKUP: &str =
 
 /// The options of `regent up`.
 #[derive(Debug)]
-pub(crate) struct Options {
-    pub(crate) dry_run: bool,
+pub struct Options {
+    pub dry_run: bool,
     /// Nodes whose etcd data the user gives up.
-    pub(crate) accept_data_loss: Vec<NodeName>,
+    pub accept_data_loss: Vec<NodeName>,
     /// Nodes whose servers are permanently lost.
-    pub(crate) lost_servers: Vec<NodeName>,
-    pub(crate) accept_removed_apis: bool,
+    pub lost_servers: Vec<NodeName>,
+    pub accept_removed_apis: bool,
     /// Whether to recreate nodes that boot an outdated image.
-    pub(crate) renew: bool,
-    pub(crate) backup: Option<BackupSource>,
-    pub(crate) overrides: Overrides,
+    pub renew: bool,
+    pub backup: Option<BackupSource>,
+    pub overrides: Overrides,
 }
 
 /// The result of `regent up`.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The steps that a dry run found.
     Preview(Preview),
     /// The cluster matches the file and is healthy.
@@ -70,7 +69,7 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UpError {
+pub enum UpError {
     #[error("{0} is not a regular file, and can be read only once")]
     NotAFile(Utf8PathBuf),
     /// This host lacks something that the lab needs.
@@ -92,9 +91,9 @@ pub(crate) enum UpError {
 }
 
 /// Makes the cluster match `cluster.yaml`, or previews that. The calling thread ends up in the lab's network.
-pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
+pub fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
     let up = Up::prepare(session, options)?;
-    if let Some(outcome) = up.screen()? {
+    if let Some(outcome) = up.exit_early_if_unchanged()? {
         return Ok(outcome);
     }
     checks::run(&up)?;
@@ -159,7 +158,7 @@ impl<'a> Up<'a> {
     }
 
     /// Returns the outcome at once if an adopted cluster needs no change, or rules this one out.
-    fn screen(&self) -> Result<Option<Outcome>, CommandError> {
+    fn exit_early_if_unchanged(&self) -> Result<Option<Outcome>, CommandError> {
         let consent = (self.progress(), &self.overrides);
         match limits::screen_up(self.session, &self.paths, &self.plan, consent, self.dry_run)? {
             Screened::Proceed => Ok(None),
@@ -224,7 +223,7 @@ impl<'a> Up<'a> {
 
     fn clean_up(&self) -> Result<(), CommandError> {
         Lab::converts(&self.paths, None)?;
-        ops::store::finish_building(self.session);
+        crate::store::finish_building(self.session);
         Ok(())
     }
 
@@ -289,7 +288,7 @@ fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool)
 ///
 /// If no node has etcd data, etcd starts from `backup`. `left` is the hint after an interrupt. The calling thread
 /// stays in the lab's network.
-pub(crate) fn apply(
+pub fn apply(
     session: &Session,
     paths: &LabPaths,
     mut plan: Plan,
@@ -298,10 +297,10 @@ pub(crate) fn apply(
     left: &str,
 ) -> Result<reconcile::Outcome, CommandError> {
     // The lab may have been removed or changed since the file was read.
-    ops::load::carry_over(paths, &mut plan);
+    crate::load::add_loaded_images(paths, &mut plan);
     let backup = open_backup(session, paths, &plan, backup)?;
     let image = session.image_for_up(paths, &plan, accepted.renewal, backup.is_some())?;
-    ops::addons::prepare(session, paths, &image, &mut plan)?;
+    crate::addons::prepare(session, paths, &image, &mut plan)?;
     if plan.connect.remote().is_none() {
         session.warn_of_emulation(&plan, &image)?;
     }
@@ -312,7 +311,7 @@ pub(crate) fn apply(
         let (plan, image, events) = (plan.clone(), image.clone(), session.events.clone());
         let (paths, store) = (paths.clone(), session.store.clone());
         session.blocking(left, move || {
-            ops::enter(&paths, &store, &plan, &image, &events)
+            crate::enter(&paths, &store, &plan, &image, &events)
         })??
     };
     session.note_applied_file(paths)?;
@@ -365,7 +364,7 @@ fn steps_towards(
     progress: ReconcileProgress,
 ) -> Result<Preview, CommandError> {
     let Up { session, paths, .. } = up;
-    match ops::open(paths, LockMode::Look) {
+    match crate::open(paths, LockMode::Look) {
         Ok(opened) => {
             let preview = async |site| reconcile::preview(&site, wanted, progress).await;
             Ok(session.on_known_nodes(opened, wanted, &up.overrides, preview)??)

@@ -44,7 +44,7 @@ pub(super) trait ReconcileTarget {
         false
     }
     /// Observes the cluster.
-    async fn look(&self) -> Result<ObservedState, ReconcileError>;
+    async fn observe(&self) -> Result<ObservedState, ReconcileError>;
     /// Does the work that the actions of a round share, before any of them starts.
     async fn prepare(&self, _: &[Action]) {}
     /// Runs an action, and reports whether it changed anything.
@@ -72,7 +72,7 @@ pub fn unreachable(record: &Record, wanted: &Plan) -> Vec<Change> {
     let mut found = impossible_changes(record.plan.as_ref(), record.target(), wanted);
     let before = record.before();
     if before.is_some_and(|before| before.kubernetes == wanted.kubernetes) {
-        found.retain(|change| change.kind() != ChangeKind::Version);
+        found.retain(|change| change.kind != ChangeKind::Version);
     }
     found
 }
@@ -97,7 +97,7 @@ fn impossible_changes(
         .map(|plan| difference(plan, wanted))
         .unwrap_or_default();
     for change in begun {
-        let settled = match change.kind() {
+        let settled = match change.kind {
             ChangeKind::Version | ChangeKind::Encryption => recorded.is_none(),
             ChangeKind::Endpoint | ChangeKind::NodeCount => false,
             // Without a recorded plan, regent cannot tell which nodes to recreate for such a change.
@@ -117,14 +117,14 @@ fn impossible_changes(
 
 /// Brings the cluster to the site's plan, and records that plan as the final one.
 pub(super) async fn finish(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
-    let outcome = bring(run).await?;
+    let outcome = reconcile_to_plan(run).await?;
     Box::pin(confirm_traffic(run.site)).await?;
     run.site.lab.record_final_plan(&run.site.plan)?;
     Ok(outcome)
 }
 
 /// Brings the cluster to the site's plan, which may be an intermediate step towards another.
-pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
+pub(super) async fn reconcile_to_plan(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
     let site = run.site;
     check_reachable(site.lab.paths(), &site.plan)?;
     let services = lab_services::ensure(site).await?;
@@ -165,11 +165,11 @@ impl ReconcileTarget for UntilApiAnswers<'_> {
     }
 
     fn is_enough(&self, observed: &ObservedState) -> bool {
-        observed.api.seen().is_some()
+        observed.api.observation().is_some()
     }
 
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
-        self.0.look().await
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
+        self.0.observe().await
     }
 
     async fn prepare(&self, actions: &[Action]) {
@@ -202,7 +202,7 @@ pub(super) async fn drive(
         pacing::Pace::of(wanted, recorded.is_none()),
     );
     for round in 1..=rounds {
-        let mut observed = match target.look().await {
+        let mut observed = match target.observe().await {
             Ok(observed) => observed,
             Err(error) => {
                 failed.push((None, error));

@@ -18,12 +18,10 @@ use regent_model::wait::Late;
 use regent_store::image::{ImageError, LockError};
 
 use crate::actions::connectivity::Link;
-use crate::observe::health;
 use crate::planner::Refusal;
 
 /// Why reconciliation stopped. Finished steps stay in place, and the next `up` resumes from there.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReconcileError {
     /// A command or connection to a node failed.
     #[error(transparent)]
@@ -130,14 +128,6 @@ pub enum ReconcileError {
         /// The pods, `namespace/name`.
         pods: Vec<String>,
     },
-    /// A node that is to be deleted has volumes on its disk. Kept for compatibility: regent reports this as [`Self::DataAtRisk`].
-    #[error("cannot delete {node}: its disk has the only copy of these volumes in use: {}", .volumes.join(", "))]
-    Volumes {
-        /// The node.
-        node: NodeName,
-        /// The volumes, `namespace/claim (volume)`.
-        volumes: Vec<String>,
-    },
     /// Finalizers block the deletion of a Node.
     #[error("the deletion of Node {node} is blocked by finalizers: {finalizers}")]
     Finalizers {
@@ -190,6 +180,8 @@ pub enum ReconcileError {
         after: Duration,
         /// The checks that failed in the last observation.
         checks: Vec<String>,
+        /// The nodes whose etcd members did not vote or answer, while the others had a quorum.
+        failed_members: Vec<NodeName>,
     },
     /// A step kept coming back although it reported success.
     #[error("the cluster did not converge after {rounds} rounds; still pending: {left}")]
@@ -262,12 +254,6 @@ impl ReconcileError {
     pub(crate) fn behind(node: &NodeName, Late { after, last }: Late) -> Self {
         let node = node.clone();
         Self::Behind { node, after, last }
-    }
-
-    /// Whether the cluster stayed unhealthy with an etcd member that does not vote or answer, while etcd has a quorum.
-    #[doc(hidden)]
-    pub fn has_unhealthy_etcd_member(&self) -> bool {
-        matches!(self, Self::Unhealthy { checks, .. } if checks.iter().any(|line| health::reports_unhealthy_member(line)))
     }
 
     /// Combines errors into one. Returns `None` if there are none.

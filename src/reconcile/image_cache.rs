@@ -20,7 +20,6 @@ const SERVICE: &str = "image-cache";
 /// cache without the user's environment. It has no `Debug`, because it holds passwords.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[doc(hidden)]
 pub struct HostSettings {
     pub program: Utf8PathBuf,
     /// The shared cache.
@@ -34,7 +33,6 @@ pub struct HostSettings {
 /// A registry or one of its mirrors, as the program reads it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[doc(hidden)]
 pub struct RegistryEndpoint {
     pub host: String,
     pub prefix: String,
@@ -47,7 +45,6 @@ pub struct RegistryEndpoint {
 }
 
 impl HostSettings {
-    #[doc(hidden)]
     pub fn path(paths: &LabPaths) -> Utf8PathBuf {
         paths.images().join("cache.json")
     }

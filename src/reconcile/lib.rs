@@ -3,8 +3,6 @@
 //!
 //! Every action is idempotent, and progress is observed, never remembered. If regent is killed at any point, the next
 //! run reaches the same result.
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 mod actions;
 mod control_loop;
@@ -28,13 +26,13 @@ pub mod preflight;
 mod startup_error;
 
 pub use actions::connectivity::Link;
-pub use actions::control_plane::member;
-pub use actions::etcd_patch::build_image as build_etcd_patch;
+pub use actions::control_plane::working_control_plane_node;
+pub use actions::etcd_patch::build_etcd_patch;
 pub use actions::force_new_cluster::{Restored, Survivor, preview_restore, restore};
-pub use actions::images::give_image;
-pub use actions::images::{give_archive, import_everywhere};
+pub use actions::images::import_own_image;
+pub use actions::images::{import_everywhere, import_own_archive};
 pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
-pub use actions::twin::part_secrets;
+pub use actions::twin::separate_twin_secrets;
 pub use control_loop::{Outcome, check_reachable, unreachable};
 pub use error::ReconcileError;
 pub use observe::disks::examine_disks;
@@ -53,11 +51,10 @@ pub use operations::defrag::{Defragmented, defragment};
 pub use operations::preview::{Preview, preview};
 pub use operations::replace::preview_replace;
 pub use operations::replace::replace;
-pub use operations::rolling::screen;
+pub use operations::rolling::check_before_build;
 pub use operations::rolling::{UpOptions, up};
-pub use operations::rotate::rotate_service_account_key_with;
 pub use operations::rotate::{
-    Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
+    Authorities, Rotated, Signed, require_complete_record, rotate_authorities, rotate_secrets_key,
     rotate_service_account_key,
 };
 pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};

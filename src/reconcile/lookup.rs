@@ -39,7 +39,7 @@ pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError>
         if states.as_ref().is_some_and(is_off) {
             return Ok(Some(node.name.clone()));
         }
-        let timeout = ObserveTimeouts::of(site).node;
+        let timeout = ObserveTimeouts::of(&site.plan).node;
         let probe = session(site, &node.name)?.script("true").deadline(timeout);
         Ok::<_, ReconcileError>(probe.run().await.is_err().then(|| node.name.clone()))
     });
@@ -105,7 +105,7 @@ pub(super) async fn read_pki_files(
     paths: Vec<Utf8PathBuf>,
 ) -> Result<Vec<NodeFile>, ReconcileError> {
     let all: Vec<_> = paths.iter().map(|path| path.as_str()).collect();
-    let script = script_file!("scripts/read-files-with-sizes.sh").with(&all);
+    let script = script_file!("scripts/read-files-with-sizes.sh").with_arguments(&all);
     let output = from.script(script).run_bytes().await?;
     let contents = split_by_sizes(&output, paths.len()).ok_or_else(|| {
         let (name, all) = (from.name(), all.join(" "));
@@ -177,7 +177,7 @@ pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
 }
 
 /// The error that says why a node and its data were left unchanged.
-pub(super) fn kept(node: &NodeName, why: impl Into<String>) -> ReconcileError {
+pub(super) fn left_unchanged_error(node: &NodeName, why: impl Into<String>) -> ReconcileError {
     ReconcileError::Kept {
         node: node.clone(),
         why: why.into(),

@@ -22,11 +22,9 @@ use futures::future::{Either, select};
 use regent_clients::kubernetes::{self, Kubernetes};
 use regent_infra::provider::{Capabilities, DomainState};
 use regent_infra::site::Site;
-use regent_model::config::Driver;
 use regent_model::event::chain;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodeRole, Plan};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +38,7 @@ pub(super) use api::admin_lacks_permissions;
 pub(super) use identity::credentials;
 #[cfg(test)]
 pub(super) use members::{MemberAnswers, merge_answers};
-pub(super) use members::{below as read_etcd_prefix, client, look as observe_etcd};
+pub(super) use members::{client, observe_etcd, read_etcd_prefix};
 
 /// How long each component may take to answer before it counts as unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,10 +56,10 @@ pub struct ObserveTimeouts {
 impl ObserveTimeouts {
     /// Timeouts for `up`, which acts on a missing answer. Observing a container takes 50 ms when it is idle, and has
     /// taken a second when it was busy. An emulated machine is twenty times slower.
-    pub fn to_act(driver: Driver) -> Self {
-        let factor = match driver {
-            Driver::Lxc => 1,
-            Driver::Qemu => 5,
+    pub fn of(plan: &Plan) -> Self {
+        let factor = match Capabilities::of(plan).own_kernel {
+            false => 1,
+            true => 5,
         };
         let node = Duration::from_secs(4) * factor;
         Self {
@@ -72,21 +70,16 @@ impl ObserveTimeouts {
         }
     }
 
-    /// The timeouts for acting on a site.
-    pub(crate) fn of(site: &Site) -> Self {
-        Self::to_act(site.plan.driver)
-    }
-
     /// Timeouts for `status`, where a user is waiting: short for dead nodes, but still long enough for slow ones.
-    pub fn to_tell(driver: Driver) -> Self {
-        match driver {
-            Driver::Lxc => Self {
+    pub(crate) fn for_status(plan: &Plan) -> Self {
+        match Capabilities::of(plan).own_kernel {
+            false => Self {
                 kernel: Duration::from_millis(700),
                 // A lost quorum is not waited for either.
                 etcd: Duration::from_millis(700),
-                ..Self::to_act(driver)
+                ..Self::of(plan)
             },
-            Driver::Qemu => Self::to_act(driver),
+            true => Self::of(plan),
         }
     }
 
@@ -181,7 +174,7 @@ pub async fn observe(
         etcd,
         api,
         kubeconfig: api::kubeconfig(site),
-        trusted: kubernetes::trusted(&site.kubeconfig()),
+        trusted: kubernetes::trusted_ca(&site.kubeconfig()),
         saved: endpoint::saved(site),
         keeps_versions: site.lab.with_record(|it| it.keeps_versions(&site.plan)),
         domains,

@@ -30,7 +30,7 @@ pub(super) use replica::MergedPod;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use regent_clients::kubernetes::{Kubernetes, KubernetesError, brings_network};
+use regent_clients::kubernetes::{Kubernetes, KubernetesError, installs_cni};
 use regent_infra::node::{NodeFile, script_file};
 use regent_infra::site::Site;
 use regent_infra::{os, server_checks};
@@ -141,7 +141,7 @@ impl Cluster {
             founded.addons.get("coredns").map(String::as_str),
         );
         for set in &daemon_sets {
-            if set["metadata"]["name"] == "kube-proxy" || brings_network(set) {
+            if set["metadata"]["name"] == "kube-proxy" || installs_cni(set) {
                 images.add_pod(Purpose::Network, &set["spec"]["template"]);
             }
         }
@@ -243,7 +243,7 @@ impl<'a> Server<'a> {
     async fn facts(self, site: &Site) -> Result<Facts, ReconcileError> {
         let address = self.plan().address.to_string();
         let arguments = [&address, site.plan.layout.certificates_dir.as_str()];
-        let script = script_file!("scripts/describe-server.sh").with(arguments);
+        let script = script_file!("scripts/describe-server.sh").with_arguments(arguments);
         Ok(Facts::parse(&self.run(site, script).await?))
     }
 
@@ -262,7 +262,7 @@ impl<'a> Server<'a> {
         if questions.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let script = script_file!("scripts/test-server-has.sh").with(questions);
+        let script = script_file!("scripts/test-server-has.sh").with_arguments(questions);
         let output = self.run(site, script).await?;
         Ok(output.lines().map(str::to_owned).collect())
     }
@@ -277,7 +277,8 @@ impl<'a> Server<'a> {
             return Ok(Default::default());
         }
         let limits = [files::MAX_BYTES.to_string(), files::MAX_FILES.to_string()];
-        let script = script_file!("scripts/read-host-files.sh").with(limits.iter().chain(paths));
+        let script =
+            script_file!("scripts/read-host-files.sh").with_arguments(limits.iter().chain(paths));
         Ok(files::parse(&self.run(site, script).await?))
     }
 }

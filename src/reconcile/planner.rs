@@ -113,8 +113,8 @@ pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &Observed
         decision.apply_all(&facts);
     }
     for refusal in &mut decision.next.refusals {
-        refusal.seen = wanted.layout.in_message(&refusal.seen);
-        refusal.mend = wanted.layout.in_message(&refusal.mend);
+        refusal.problem = wanted.layout.in_message(&refusal.problem);
+        refusal.remedy = wanted.layout.in_message(&refusal.remedy);
     }
     decision
 }
@@ -178,7 +178,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
         guest.is_some_and(|guest| !renewed && guest.ended().next().is_some())
     };
     // External etcd nodes go first: they hold the API servers' client certificate for etcd.
-    let etcd_first = facts.with(NodeRole::Etcd).any(has_expired);
+    let etcd_first = facts.nodes_with_role(NodeRole::Etcd).any(has_expired);
     for node in facts.nodes().filter(|node| facts.at(node, Stage::Whole)) {
         if facts.shows(node, |guest| !guest.kubelet || guest.pinned) {
             next.actions.push(Action::Kubelet(node.name.clone()));
@@ -197,9 +197,9 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     control_plane::repair_members(facts, next);
     external::repair_api_servers(facts, next);
     leave::remove_unplanned(facts, next);
-    let (Some(api), Some(_)) = (facts.observed.api.seen(), facts.authority) else {
+    let (Some(api), Some(_)) = (facts.observed.api.observation(), facts.authority) else {
         // An incomplete worker has nothing worth keeping.
-        let workers = facts.with(NodeRole::Worker);
+        let workers = facts.nodes_with_role(NodeRole::Worker);
         for node in workers.filter(|node| facts.at(node, Stage::Partial)) {
             next.reset(node, ResetReason::Incomplete);
         }
@@ -209,11 +209,11 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     if api.hides_nodes() {
         return;
     }
-    let mut workers = facts.with(NodeRole::Worker);
+    let mut workers = facts.nodes_with_role(NodeRole::Worker);
     let away = workers.any(|node| facts.at(node, Stage::Blank));
     let is_reset = |action: &Action| matches!(action, Action::Reset(_));
     let mut resets = next.actions.iter().any(is_reset);
-    for node in facts.with(NodeRole::Worker) {
+    for node in facts.nodes_with_role(NodeRole::Worker) {
         resets |= next.actions.last().is_some_and(is_reset);
         match facts.observed.stage(node) {
             // Its pods may still be serving, so only one such worker is taken down at a time.
@@ -288,7 +288,7 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
         Kubeconfig::Usable { ca } => Some(ca.as_str()) == facts.authority,
         Kubeconfig::Missing | Kubeconfig::Unusable(_) => false,
     };
-    match observed.api.seen() {
+    match observed.api.observation() {
         _ if !trusted => next.actions.push(Action::Kubeconfig(healthy.name.clone())),
         None => next.actions.push(Action::AwaitApi),
         Some(api) if !api.unfounded.is_empty() => {
@@ -300,7 +300,7 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
 
 /// Joins the remaining nodes, and brings the Nodes of joined ones in line with the plan.
 fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
-    if facts.observed.api.seen().is_none() {
+    if facts.observed.api.observation().is_none() {
         return;
     }
     // An add-on's pod starts as soon as its node joins, and would back off without its image.
@@ -340,7 +340,7 @@ fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
                     next.actions.push(Action::Mark(name));
                 }
                 Some(known) if known.leaving.is_some() => next.actions.push(Action::Stay(name)),
-                Some(known) if !known.bears(node, facts.recorded_node(node)) => {
+                Some(known) if !known.has_labels_and_taints(node, facts.recorded_node(node)) => {
                     next.actions.push(Action::Label(name));
                 }
                 Some(_) => {}
@@ -371,11 +371,14 @@ fn finish(facts: &Facts<'_>, next: &mut Next) {
     if !observed.run.given_up.is_empty() {
         return;
     }
-    let applied = observed.api.seen().and_then(|api| api.manifests.as_deref());
+    let applied = observed
+        .api
+        .observation()
+        .and_then(|api| api.manifests.as_deref());
     let unapplied = !wanted.manifests.is_empty()
         && applied != Some(&*fingerprint::of_manifests(&wanted.manifests));
     // No node becomes Ready until the manifests have installed the CNI plugin.
-    if unapplied && wanted.network.cni.is_users() {
+    if unapplied && wanted.network.cni.is_provided_by_owner() {
         next.actions.push(Action::Manifests);
     } else if addons::are_pending(facts) {
         next.actions.push(Action::InstallAddons);

@@ -26,7 +26,6 @@ use regent_infra::site::{Site, SkippableCheck};
 use regent_model::event::{Event, by_cause, chain};
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use crate::actions::setup;
@@ -268,7 +267,10 @@ pub(super) async fn require_with(
         if node_time::since(began) >= limit {
             break;
         }
-        let first = report.obstacles.first().map(|it| it.refusal.seen.clone());
+        let first = report
+            .obstacles
+            .first()
+            .map(|it| it.refusal.problem.clone());
         if let Some(what) = first.filter(|what| reported.as_ref() != Some(what)) {
             reported = Some(what.clone());
             let subject = "waiting".to_owned();
@@ -293,7 +295,10 @@ async fn start(site: &Site, stopped: &[NodeName]) -> bool {
 }
 
 /// Refuses at once what only the user can clear. `up` calls this before it builds an image or records its target.
-pub(super) async fn screen(site: &Site, request: &Request<'_>) -> Result<(), ReconcileError> {
+pub(super) async fn check_before_build(
+    site: &Site,
+    request: &Request<'_>,
+) -> Result<(), ReconcileError> {
     let others = check_plan(site, request).await;
     let report = check(site, request).await?;
     // A webhook that is down while every node runs is not worth a build either.

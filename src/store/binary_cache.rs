@@ -27,7 +27,6 @@ const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 pub(crate) type Hashes = BTreeMap<StorePath, Sha256>;
 
 /// One cache, and the store that uses it.
-#[doc(hidden)]
 pub struct Cache<'a> {
     pub address: &'a BinaryCache,
     pub client: &'a Client,

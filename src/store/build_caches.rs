@@ -15,7 +15,6 @@ const KEEP_MARKER: &str = "keep";
 
 impl Store {
     /// Removes Go's caches after a successful command, or keeps them if the environment asks for that.
-    #[doc(hidden)]
     pub fn finish_building(&self, events: &Events) -> Result<(), StoreError> {
         match std::env::var(KEEP_VARIABLE).is_ok_and(|value| is_on(&value)) {
             true => self.keep_build_caches(),

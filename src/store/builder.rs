@@ -75,16 +75,16 @@ pub struct Tool {
     /// The minimum Go version, as `PROGRAM version` prints it. `None` accepts any version.
     pub oldest_go: Option<(u32, u32)>,
     /// The command that installs it.
-    pub mend: &'static str,
+    pub remedy: &'static str,
 }
 
 impl Tool {
     /// Creates a tool without a minimum version.
-    pub const fn any(program: &'static str, mend: &'static str) -> Self {
+    pub const fn any(program: &'static str, remedy: &'static str) -> Self {
         Self {
             program,
             oldest_go: None,
-            mend,
+            remedy,
         }
     }
 
@@ -93,7 +93,7 @@ impl Tool {
         let missing = |found: String| StoreError::Tool {
             program: self.program,
             found,
-            mend: self.mend,
+            remedy: self.remedy,
         };
         let Some(path) = program::find(self.program) else {
             return Err(missing("is not installed".into()));
@@ -131,7 +131,7 @@ mod tests {
             matches!(
                 error,
                 StoreError::Tool {
-                    mend: "apt-get install it",
+                    remedy: "apt-get install it",
                     ..
                 }
             ),

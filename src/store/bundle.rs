@@ -31,7 +31,6 @@ const MAX_BYTES: u64 = 128 << 30;
 
 /// An error in writing or reading a bundle, or in using a binary cache.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BundleError {
     /// `zstd` cannot be started.
     #[error("cannot start `zstd`")]
@@ -80,7 +79,6 @@ pub enum BundleError {
 }
 
 impl BundleError {
-    #[doc(hidden)]
     pub fn invalid(origin: &str, reason: impl AsRef<str>) -> Self {
         Self::Invalid {
             origin: origin.to_owned(),

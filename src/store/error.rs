@@ -47,7 +47,6 @@ pub fn at(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> FileError {
 
 /// An error in realising, verifying or collecting store paths.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// A file operation in the store failed.
     #[error(transparent)]
@@ -71,7 +70,7 @@ pub enum StoreError {
         /// `is not installed`, or what is installed instead.
         found: String,
         /// The command that installs the program.
-        mend: &'static str,
+        remedy: &'static str,
     },
     /// A builder failed; nothing of its output is left.
     #[error("cannot build {derivation}")]
@@ -141,7 +140,6 @@ impl StoreError {
 
 /// The reason why a builder failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BuildError {
     /// A file operation failed.
     #[error(transparent)]
@@ -210,7 +208,6 @@ pub enum BuildError {
 
 /// The reason why a locked file could not be downloaded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FetchError {
     /// A file operation failed.
     #[error(transparent)]

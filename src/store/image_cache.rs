@@ -42,7 +42,6 @@ pub type ImageDigests = BTreeMap<Reference, Digest>;
 
 /// An error about the cache's content.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImageCacheError {
     /// The cache lacks a part of an image.
     #[error(
@@ -67,7 +66,6 @@ pub enum ImageCacheError {
 /// A cached tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[doc(hidden)]
 pub struct CachedImage {
     pub image: String,
     pub digest: Digest,
@@ -107,7 +105,6 @@ impl ImageCache {
         }
     }
 
-    #[doc(hidden)]
     pub fn directory(&self) -> &Utf8Path {
         &self.directory
     }

@@ -347,7 +347,7 @@ fn wait_for(
     if held.is_none() {
         waiting();
     }
-    while held.is_none() && wait.again_blocking() {
+    while held.is_none() && wait.pause_for_retry_blocking() {
         held = try_held(lock, attempt).map_err(at(file))?;
     }
     Ok(held)

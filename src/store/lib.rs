@@ -10,8 +10,6 @@
 //! STORE/.locks/ .tmp/ .logs/ .cache/ .roots/
 //! STORE/.resolved/<hash>.lock      package versions that replace those of a built-in lock file
 //! ```
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 mod binary_cache;
 mod build_caches;
@@ -29,7 +27,6 @@ pub mod image;
 pub mod image_cache;
 mod layout;
 mod mirror;
-#[doc(hidden)]
 pub mod oci;
 mod owner;
 mod path;

@@ -66,7 +66,7 @@ impl Mirrors {
     }
 
     /// Removes the user name and password from a mirror URL, for messages.
-    pub fn told(url: &str) -> String {
+    pub fn url_without_login(url: &str) -> String {
         without_login(url)
     }
 
@@ -78,8 +78,10 @@ impl Mirrors {
         public: &[String],
     ) -> Result<Self, FetchError> {
         let mut entries = apt::main_archives(files, read);
-        entries.retain(|entry| entry.is_debians(read) != Some(false));
-        let is_known = entries.iter().any(|entry| entry.is_debians(read).is_some());
+        entries.retain(|entry| entry.is_signed_by_debian(read) != Some(false));
+        let is_known = entries
+            .iter()
+            .any(|entry| entry.is_signed_by_debian(read).is_some());
         let own = entries.iter().map(|entry| &entry.uri);
         Self::new(
             own.chain(public.iter().filter(|_| !is_known))
@@ -128,7 +130,6 @@ mod tests {
             .unwrap_or_default()
     }
 
-    /// UBUNTU-MIRROR and VENDOR-APT
     #[test]
     fn a_host_without_a_known_debian_source_gets_the_public_mirrors() {
         for (line, expected) in [

@@ -99,7 +99,7 @@ impl Store {
             // Another process built it first.
             return Ok(());
         }
-        self.make_way(path, events)?;
+        self.remove_damaged_path(path, events)?;
         // A download reports its own progress.
         let quiet = Events::none();
         let events = match schedule::Lane::of(derivation) {
@@ -192,7 +192,7 @@ impl Store {
     }
 
     /// Removes a damaged path before it is rebuilt, and emits a warning.
-    fn make_way(&self, path: &StorePath, events: &Events) -> Result<(), StoreError> {
+    fn remove_damaged_path(&self, path: &StorePath, events: &Events) -> Result<(), StoreError> {
         if fs::symlink_metadata(self.output(path)).is_ok() {
             events.warn(format!(
                 "{} in the store is damaged; rebuilding it",
@@ -216,7 +216,7 @@ impl Store {
             progress.add(download.size);
             return Ok(());
         }
-        self.make_way(path, events)?;
+        self.remove_damaged_path(path, events)?;
         let temporary = self.temporary(path)?;
         let out = utf8(temporary.path().join(OUT))?;
         let part = partial(&self.directory(".cache"), path.as_str())?;

@@ -258,7 +258,7 @@ fn wait(child: &mut Child, deadline: Duration) -> std::io::Result<Option<ExitSta
     let wait = Wait::new(deadline, POLL_INTERVAL);
     loop {
         match child.try_wait() {
-            Ok(None) if wait.again_blocking() => {}
+            Ok(None) if wait.pause_for_retry_blocking() => {}
             Ok(None) => {
                 child.kill()?;
                 child.wait()?;

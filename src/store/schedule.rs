@@ -178,7 +178,7 @@ mod tests {
             let tool = StoreError::Tool {
                 program: "p",
                 found: "f".into(),
-                mend: "m",
+                remedy: "m",
             };
             if derivation.name() == "sources" {
                 Err(tool)

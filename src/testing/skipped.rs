@@ -32,7 +32,6 @@ mod tests {
     /// Set for the child process, in which the test skips itself.
     const CHILD: &str = "REGENT_TEST_SKIPS";
 
-    /// SKIP-PASSES
     #[test]
     fn a_skipped_test_fails_only_in_ci() {
         if std::env::var_os(CHILD).is_some() {

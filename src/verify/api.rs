@@ -20,7 +20,6 @@ pub use self::error::ApiError;
 use regent_clients::kubernetes::VERIFICATION;
 use regent_load::{Answer, Endpoint, Object, Page, first_page, get, send};
 use regent_model::config::layout::API_PORT;
-use regent_model::node_time;
 use regent_model::wait::Wait;
 
 use super::clock::Clock;
@@ -68,8 +67,8 @@ impl Api {
     }
 
     /// Returns a client for an observer, which [reuses its connection](Endpoint::keeping).
-    pub(super) fn keeping(&self) -> Self {
-        Self::new(self.endpoint.keeping(), self.timeout)
+    pub(super) fn with_connection_reuse(&self) -> Self {
+        Self::new(self.endpoint.with_connection_reuse(), self.timeout)
     }
 
     /// Lists the nodes.
@@ -277,7 +276,7 @@ impl Api {
         let api = Self::new(self.endpoint.clone(), 5 * self.timeout);
         loop {
             let read = api.stored(namespace).await;
-            if read.is_ok() || interrupt.is_cancelled() || !wait.again().await {
+            if read.is_ok() || interrupt.is_cancelled() || !wait.pause_for_retry().await {
                 return read;
             }
         }

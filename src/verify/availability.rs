@@ -21,14 +21,13 @@ pub use failover::examine_failover;
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use regent_infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 use regent_model::certificate::end_of_der;
-use regent_model::node_time;
 
 use crate::fsync::disables_fsync;
 use crate::timers::NodeTimers;
 
 /// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Seen {
+pub struct ObservedCluster {
     /// Every node.
     pub nodes: Vec<NodeStatus>,
     /// Whether ConfigMap kubeadm-config exists.
@@ -105,7 +104,10 @@ fn located(
 ///
 /// # Errors
 /// The API does not respond, or the user may not read `kube-system`.
-pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, KubernetesError> {
+pub async fn observe_cluster(
+    kubernetes: &Kubernetes,
+    endpoint: &Endpoint,
+) -> Result<ObservedCluster, KubernetesError> {
     let members = starting::members(kubernetes).await?;
     let (nodes, founded, servers, dns, api_servers, controllers, mut etcd) = futures::try_join!(
         kubernetes.nodes(),
@@ -130,7 +132,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
     let one_of_each = [api_servers, controllers]
         .into_iter()
         .filter_map(|flags| flags.into_values().next());
-    Ok(Seen {
+    Ok(ObservedCluster {
         nodes,
         by_kubeadm: !founded.missing.contains(&lacks),
         endpoint: founded.endpoint.configuration,
@@ -149,12 +151,12 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
 }
 
 /// Returns a finding for each component: what the loss of a node would mean, and how to fix that.
-pub fn examine(cluster: &Seen, now: Timestamp) -> Vec<Finding> {
+pub fn examine(cluster: &ObservedCluster, now: Timestamp) -> Vec<Finding> {
     examine_as(cluster, now, false)
 }
 
 /// Like [`examine`]. If regent manages the cluster already, the advice is to edit `cluster.yaml` and not to adopt it.
-pub fn examine_as(cluster: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
+pub fn examine_as(cluster: &ObservedCluster, now: Timestamp, is_managed: bool) -> Vec<Finding> {
     let parts = [
         ("control plane", control_plane(cluster, is_managed)),
         ("endpoint", endpoint(cluster, is_managed)),
@@ -173,11 +175,11 @@ pub fn examine_as(cluster: &Seen, now: Timestamp, is_managed: bool) -> Vec<Findi
     findings.into_iter().chain(fsync).collect()
 }
 
-fn control_plane_nodes(cluster: &Seen) -> impl Iterator<Item = &NodeStatus> {
+fn control_plane_nodes(cluster: &ObservedCluster) -> impl Iterator<Item = &NodeStatus> {
     cluster.nodes.iter().filter(|node| node.control_plane)
 }
 
-fn control_plane(cluster: &Seen, is_managed: bool) -> State {
+fn control_plane(cluster: &ObservedCluster, is_managed: bool) -> State {
     let names: Vec<_> = control_plane_nodes(cluster)
         .map(|node| node.name.as_str())
         .collect();
@@ -212,7 +214,7 @@ fn control_plane(cluster: &Seen, is_managed: bool) -> State {
     }
 }
 
-fn endpoint(cluster: &Seen, is_managed: bool) -> State {
+fn endpoint(cluster: &ObservedCluster, is_managed: bool) -> State {
     if !cluster.by_kubeadm {
         return doubtful(
             "kubeadm did not create this cluster, so its control plane endpoint is unknown",
@@ -252,7 +254,7 @@ fn endpoint(cluster: &Seen, is_managed: bool) -> State {
     }
 }
 
-fn balancers(cluster: &Seen, endpoint: &str) -> State {
+fn balancers(cluster: &ObservedCluster, endpoint: &str) -> State {
     // A single control-plane node has its own finding.
     let is_control_plane = |name: &String| control_plane_nodes(cluster).any(|it| it.name == *name);
     match &*cluster.balancers {
@@ -270,7 +272,7 @@ fn balancers(cluster: &Seen, endpoint: &str) -> State {
 }
 
 /// Judges an external etcd by the addresses that an API server has for it.
-fn external_etcd(cluster: &Seen) -> State {
+fn external_etcd(cluster: &ObservedCluster) -> State {
     let mut flags = cluster.flags.iter();
     match flags.find_map(|flag| flag.strip_prefix("--etcd-servers=")) {
         Some(servers) if servers.split(',').count() < 3 => doubtful(
@@ -284,7 +286,7 @@ fn external_etcd(cluster: &Seen) -> State {
 }
 
 /// Checks that the load balancer uses every API server, and no dead one.
-fn connections(cluster: &Seen) -> State {
+fn connections(cluster: &ObservedCluster) -> State {
     let mut answered: BTreeMap<&[u8], usize> = BTreeMap::new();
     for certificate in cluster.shown.iter().flatten() {
         *answered.entry(certificate).or_default() += 1;
@@ -308,7 +310,7 @@ fn connections(cluster: &Seen) -> State {
     }
 }
 
-fn etcd(cluster: &Seen) -> State {
+fn etcd(cluster: &ObservedCluster) -> State {
     let external = "--etcd-servers=https://127.0.0.1";
     if cluster.members.is_empty() {
         return match cluster.flags.iter().any(|flag| flag.starts_with(external)) {
@@ -359,7 +361,7 @@ fn etcd(cluster: &Seen) -> State {
     }
 }
 
-fn api_servers(cluster: &Seen) -> State {
+fn api_servers(cluster: &ObservedCluster) -> State {
     let absent = control_plane_nodes(cluster).filter(|node| !cluster.serving.contains(&node.name));
     let absent: Vec<_> = absent.map(|node| node.name.as_str()).collect();
     match absent.is_empty() {
@@ -375,7 +377,7 @@ fn api_servers(cluster: &Seen) -> State {
     }
 }
 
-fn nodes(cluster: &Seen) -> State {
+fn nodes(cluster: &ObservedCluster) -> State {
     let away = cluster.nodes.iter().filter(|node| !node.ready);
     let away: Vec<_> = away.map(|node| node.name.as_str()).collect();
     match away.is_empty() {
@@ -388,11 +390,11 @@ fn nodes(cluster: &Seen) -> State {
 }
 
 /// The seconds until a lost node's pods are evicted.
-fn eviction_seconds(cluster: &Seen) -> i64 {
+fn eviction_seconds(cluster: &ObservedCluster) -> i64 {
     NodeTimers::of(&cluster.flags).eviction_s().into()
 }
 
-fn dns(cluster: &Seen) -> State {
+fn dns(cluster: &ObservedCluster) -> State {
     let ready = cluster.dns.iter().filter(|pod| pod.ready);
     let on: BTreeSet<_> = ready.filter_map(|pod| pod.node.as_deref()).collect();
     let mut on = on.into_iter();
@@ -418,7 +420,7 @@ fn dns(cluster: &Seen) -> State {
 /// The longest acceptable time until pods are rescheduled, in seconds.
 const MAX_RESCHEDULE_SECONDS: i64 = 120;
 
-fn lost_workers(cluster: &Seen, is_managed: bool) -> State {
+fn lost_workers(cluster: &ObservedCluster, is_managed: bool) -> State {
     let missed = eviction_seconds(cluster);
     let what = format!("pods of a failed worker are rescheduled after {missed} s");
     match missed > MAX_RESCHEDULE_SECONDS {
@@ -437,7 +439,7 @@ fn lost_workers(cluster: &Seen, is_managed: bool) -> State {
     }
 }
 
-fn versions(cluster: &Seen) -> State {
+fn versions(cluster: &ObservedCluster) -> State {
     let versions: BTreeSet<_> = cluster
         .nodes
         .iter()

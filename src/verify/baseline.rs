@@ -63,7 +63,6 @@ pub struct Baseline {
     pub rate_hz: Option<u32>,
     /// Whether the runs had extra samples around the fault. Those find outages that fall between regular ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub dense: bool,
     /// The median time that the nodes' host took for a [fixed workload](calibration_ms). None in older files, and if
     /// the nodes ran on other hosts.
@@ -78,7 +77,6 @@ pub struct Baseline {
 
 /// Why a baseline cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BaselineError {
     /// The file cannot be read or written.
     #[error("cannot access the baseline {path}")]
@@ -296,12 +294,7 @@ impl Baseline {
 }
 
 /// Formats a comparison: one line for each regression, and one if the host was slower.
-pub fn compared(worse: &[Regression], slower: f64) -> String {
-    compared_with_checks(worse, &[], slower)
-}
-
-/// Like [`compared`], with the regressions of the user's checks.
-pub fn compared_with_checks(
+pub fn format_regressions(
     worse: &[Regression],
     worse_checks: &[CheckRegression],
     slower: f64,

@@ -72,7 +72,7 @@ fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
     if node.balances() {
         commands.push((
             "haproxy.txt",
-            script_file!("scripts/haproxy_state.sh").with([Balancer::of(node).socket]),
+            script_file!("scripts/haproxy_state.sh").with_arguments([Balancer::of(node).socket]),
         ));
     }
     if node.role != NodeRole::LoadBalancer {

@@ -117,7 +117,6 @@ impl Checks {
         self.items.iter().map(|check| &check.spec)
     }
 
-    #[doc(hidden)]
     pub fn names(&self) -> Vec<&str> {
         self.specs().map(|spec| spec.name.as_str()).collect()
     }

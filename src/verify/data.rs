@@ -31,7 +31,7 @@ pub(super) async fn read(
     namespace: &str,
     without: &[&NodeName],
 ) -> (Vec<Kept>, Vec<String>) {
-    let client = etcd.client.patient(REQUEST_TIMEOUT);
+    let client = etcd.client.with_timeout(REQUEST_TIMEOUT);
     let maps = format!("{}/configmaps/{namespace}", etcd.prefix);
     let living: Vec<_> = etcd
         .addresses

@@ -12,7 +12,6 @@ use super::kubeconfig::KubeconfigError;
 
 /// Why a run produced no verdict.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum VerifyError {
     /// The evidence could not be saved.
     #[error("cannot save the evidence")]
@@ -31,7 +30,7 @@ pub enum VerifyError {
     Endpoint(#[from] KubeconfigError),
     /// No control-plane node is a member of the cluster.
     #[error("cannot find a control-plane node to query")]
-    Recipe(#[from] ReconcileError),
+    Reconcile(#[from] ReconcileError),
     /// The nodes' lifecycle events cannot be watched.
     #[error("cannot watch the nodes' lifecycle events")]
     Provider(#[from] ProviderError),

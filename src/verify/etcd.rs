@@ -15,7 +15,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Why etcd cannot be queried.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EtcdError {
     /// The client certificate could not be fetched from a control-plane node.
     #[error("cannot fetch etcd's client certificate")]
@@ -74,9 +73,9 @@ impl Etcd {
     }
 
     /// Returns a client for an observer, which [reuses its connection](etcd::Client::keeping) to each member.
-    pub(super) fn keeping(&self) -> Self {
+    pub(super) fn with_connection_reuse(&self) -> Self {
         Self {
-            client: self.client.keeping(),
+            client: self.client.with_connection_reuse(),
             ..self.clone()
         }
     }

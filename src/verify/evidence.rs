@@ -68,7 +68,6 @@ struct RunFile {
 
 /// Why evidence could not be written or read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EvidenceError {
     /// A file or directory could not be written.
     #[error("cannot write {path}")]

@@ -46,7 +46,7 @@ pub fn examine_fsync(members: &[impl ToString]) -> Option<Finding> {
 mod tests {
     use super::*;
     use crate::fixture::{assert_contains, changed};
-    use crate::{brief, headline, judge};
+    use crate::{headline, judge, short_summary};
 
     #[test]
     fn every_spelling_of_the_flag_is_understood() {
@@ -63,13 +63,13 @@ mod tests {
 
     #[test]
     fn the_default_output_says_what_no_lost_write_does_not_prove() {
-        let usual = brief(&judge(&changed(|_| {})));
+        let usual = short_summary(&judge(&changed(|_| {})));
         assert_contains(&usual, "note: the page cache survives");
         assert!(!usual.contains("unsafe-no-fsync"), "{usual}");
         let verdict = judge(&changed(|evidence| {
             evidence.run.subject.etcd_without_fsync = vec!["m2".parse().unwrap()];
         }));
         assert_contains(&headline(&verdict), "lost (but etcd has unsafe-no-fsync)");
-        assert_contains(&brief(&verdict), "`unsafe-no-fsync` on m2");
+        assert_contains(&short_summary(&verdict), "`unsafe-no-fsync` on m2");
     }
 }

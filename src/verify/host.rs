@@ -52,14 +52,14 @@ impl HostSample {
     }
 
     /// Whether the whole host was held up, which no priority on it prevents.
-    pub(crate) fn is_held_up(&self) -> bool {
+    pub(crate) fn is_wholly_stalled(&self) -> bool {
         self.stolen >= STALLING_STEAL || self.late >= STALLING_LATENESS
     }
 
     /// Whether something outside the cluster slowed the host.
     pub(crate) fn is_stalled(&self) -> bool {
         let by_others = self.others.is_none_or(|it| it >= STALLING_OTHERS);
-        self.is_held_up() || (self.is_saturated() && by_others)
+        self.is_wholly_stalled() || (self.is_saturated() && by_others)
     }
 
     /// The share of CPU time that the lab's nodes used, as far as that is known.

@@ -9,7 +9,6 @@ use derive_more::Display;
 use jiff::Timestamp;
 use regent_load::Load;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use serde::{Deserialize, Serialize};
 
 use super::clock::{Clock, Moment};

@@ -15,7 +15,6 @@ use regent_infra::provider::{self, DomainState, ProviderError, Strength};
 use regent_infra::site::Site;
 use regent_load::Endpoint;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, NodeRole};
 use regent_reconcile as reconcile;
@@ -43,7 +42,6 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Why a fault could not be injected or reverted.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(super) enum InjectError {
     /// No node matches the target.
     #[error("no node currently matches the target `{0}`")]

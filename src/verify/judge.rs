@@ -190,7 +190,7 @@ fn lanes(samples: &[Sample], history: &History, end: Moment) -> BTreeMap<Probe, 
 }
 
 /// Returns each probe's report and outage during a command or observation period. The outage is None if it did not end.
-pub(super) fn went_through(
+pub(super) fn probe_reports(
     samples: &[Sample],
     history: &History,
     phases: Phases,

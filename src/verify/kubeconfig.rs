@@ -10,7 +10,6 @@ use serde::Deserialize;
 
 /// Why a kubeconfig gives no endpoint.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum KubeconfigError {
     /// The file is not a valid kubeconfig.
     #[error("cannot parse the kubeconfig")]
@@ -98,7 +97,7 @@ pub(super) fn endpoint(text: &str, planned: SocketAddr) -> Result<Endpoint, Kube
     };
     let endpoint = Endpoint::new(planned, &identity)?;
     Ok(match &cluster.tls_server_name {
-        Some(name) => endpoint.called(name)?,
+        Some(name) => endpoint.with_server_name(name)?,
         None => endpoint,
     })
 }

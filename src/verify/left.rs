@@ -19,7 +19,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the cluster cannot be observed after a command.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LeftError {
     /// The lab is gone.
     #[error("the cluster no longer exists after the command")]
@@ -43,7 +42,7 @@ pub enum LeftError {
 /// # Errors
 /// If the cluster is gone or unreachable.
 pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
-    let lab = before.lab.again()?.ok_or(LeftError::Gone)?;
+    let lab = before.lab.reload()?.ok_or(LeftError::Gone)?;
     let record = lab.record();
     let mut plan = record.running().cloned().ok_or(LeftError::Gone)?;
     // These come from cluster.yaml, and the record may lack them.
@@ -61,7 +60,7 @@ pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
 /// Like [`reopen`], and also connects to etcd through one of the cluster's members.
 pub(super) async fn open(before: &Site) -> Result<(Site, Etcd), LeftError> {
     let site = reopen(before).await?;
-    let member = reconcile::member(&site).await?;
+    let member = reconcile::working_control_plane_node(&site).await?;
     let node = site.node(&member).ok_or(LeftError::Gone)?;
     let etcd = Etcd::connect(&site.plan, node).await?;
     Ok((site, etcd))
@@ -91,7 +90,7 @@ pub(super) async fn boots(site: &Site) -> Boots {
 }
 
 /// The nodes that were added, removed or recreated, and whether each is still planned. A missing answer shows nothing.
-pub(super) fn made_anew(before: &Boots, after: &Boots) -> BTreeMap<NodeName, bool> {
+pub(super) fn changed_nodes(before: &Boots, after: &Boots) -> BTreeMap<NodeName, bool> {
     let all = before.keys().chain(after.keys());
     let other = all.filter(|node| match (before.get(*node), after.get(*node)) {
         (Some(was), Some(is)) => was.is_some() && is.is_some() && was != is,
@@ -124,7 +123,7 @@ mod tests {
         ] {
             let found = found.map(|planned| ("m2".parse().unwrap(), planned));
             let expected: BTreeMap<NodeName, bool> = found.into_iter().collect();
-            assert_eq!(made_anew(&before, &after), expected, "{what}");
+            assert_eq!(changed_nodes(&before, &after), expected, "{what}");
         }
     }
 }

@@ -3,8 +3,6 @@
 //! [`run`] applies a [`Scenario`] to a [`regent_infra::site::Site`] and writes its [`Evidence`] to a directory.
 //! [`judge`] is a pure function from evidence to a [`Verdict`], so [`evaluate`] reaches the same verdict from the files
 //! later. `docs/failure-model.md` defines the measurements, and `docs/reference/evidence.md` the files.
-//!
-//! This crate is internal to `regent`, and has no stable interface.
 
 mod api;
 pub mod availability;
@@ -57,8 +55,10 @@ mod workload_impact;
 
 pub use api::ApiError;
 pub use balancing::Balancing;
-pub use baseline::{Baseline, BaselineError, Regression, SETTLING, calibration_ms, compared};
-pub use baseline::{CheckRegression, compared_with_checks};
+pub use baseline::{
+    Baseline, BaselineError, CheckRegression, Regression, SETTLING, calibration_ms,
+    format_regressions,
+};
 pub use budget::{Budget, BudgetCheck};
 pub use bundle::node_diagnostics;
 pub use checks::Checks;
@@ -98,13 +98,12 @@ pub use regent_load::{
 use regent_load::{clock, history, sample};
 pub use registers::{RegistersReport, registers};
 pub use report::{Beside, Comparison, Difference, compare, compare_matrices, mark_repeated, serve};
-pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
-pub use run::{during_with_checks, run_with_checks};
+pub use run::{evaluate, lasting_rate_hz, run, run_during_command, run_name};
+pub use scenario::RESTART;
 pub use scenario::{Fault, Scenario, Target, checked_hold};
-pub use scenario::{RESTART, RESTART_STORED};
-pub use series::{Figure, Series, goes_on, is_bearable, series};
-pub use summary::brief;
-pub use summary::{headline, summary, went_through};
+pub use series::{Figure, Series, series, series_continues, series_is_within_budget};
+pub use summary::short_summary;
+pub use summary::{headline, probe_summary, summary};
 pub use timers::{NodeTimers, UnreachedTimers};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};
@@ -112,6 +111,3 @@ pub use workload_impact::{
     ContainerRestarts, LeaseImpact, ObjectCounts, Period, PodMove, ServiceImpact, StuckCause,
     StuckVolume, WorkloadBudgetCheck, WorkloadBudgets, WorkloadImpact,
 };
-
-// A name of release 0.1.0.
-pub use Regression as Worse;

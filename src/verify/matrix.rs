@@ -105,7 +105,6 @@ fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
 
 /// Why a matrix cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MatrixError {
     /// The YAML is invalid.
     #[error("{path}")]

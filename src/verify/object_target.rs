@@ -34,7 +34,7 @@ enum Kind {
 
 impl ObjectTarget {
     /// Whether text has a character that only such a target can have.
-    pub(super) fn is_meant(text: &str) -> bool {
+    pub(super) fn looks_like_object_target(text: &str) -> bool {
         text.contains([':', '/', '='])
     }
 
@@ -88,13 +88,11 @@ impl ObjectTarget {
     }
 
     /// Whether a new cluster may have such objects without any manifest.
-    #[doc(hidden)]
     pub fn is_system(&self) -> bool {
         super::workload_impact::is_system_namespace(&self.namespace)
     }
 
     /// The command that lists the objects to choose from.
-    #[doc(hidden)]
     pub fn listing(&self) -> String {
         let namespace = &self.namespace;
         match self.kind {

@@ -410,7 +410,7 @@ mod tests {
         assert_eq!(Some(received.as_str()), callers.map(str::trim));
     }
 
-    /// UMASK. The same with a strict umask. It runs in another process, so that the other tests are not affected.
+    /// The same with a strict umask. It runs in another process, so that the other tests are not affected.
     #[test]
     fn a_command_keeps_a_strict_umask() {
         let test = "operation::tests::a_command_has_the_caller_s_umask";

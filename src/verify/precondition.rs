@@ -8,7 +8,6 @@ use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_reconcile::{self as reconcile, Check};
 use tokio::time::{Instant, timeout_at};
 
@@ -47,9 +46,7 @@ async fn observe(site: &Site) -> Missing {
 /// Describes the failing health checks and the nodes with modified files. The evidence records the hashes of the
 /// planned files.
 fn missing((checks, changed): (Vec<Check>, Vec<NodeName>)) -> Missing {
-    let missing = checks
-        .into_iter()
-        .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)));
+    let missing = checks.into_iter().filter_map(|check| check.failure_line());
     let changed = changed.into_iter().map(|node| {
         format!("generated files on {node} were modified: run `regent up` to restore them")
     });
@@ -132,11 +129,10 @@ mod tests {
     /// Both make a run void, but only a failing check can recover by itself.
     #[tokio::test]
     async fn a_node_with_other_files_is_missing_as_much_as_a_check() {
-        let check = |name, missing: Option<&str>| Check {
-            name,
-            missing: missing.map(str::to_owned),
-        };
-        let checks = vec![check("etcd", None), check("DNS", Some("coredns 1 of 2"))];
+        let checks = vec![
+            regent_reconcile::CheckKind::Etcd.result(None),
+            regent_reconcile::CheckKind::Dns.result(Some("coredns 1 of 2".to_owned())),
+        ];
         let problems = missing((checks, vec!["lb1".parse().unwrap()]));
         let files = "generated files on lb1 were modified: run `regent up` to restore them";
         assert_eq!(problems.0, ["DNS: coredns 1 of 2"]);

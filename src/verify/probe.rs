@@ -18,7 +18,7 @@ use super::clock::{Clock, millis};
 use super::error::VerifyError;
 use super::evidence::Phases;
 use super::history::{History, Stored};
-use super::judge::{integrity_violations, texts, undecided, went_through};
+use super::judge::{integrity_violations, probe_reports, texts, undecided};
 use super::ledger::{Ledger, WatchReport, ledger, watch};
 use super::operation::{Operation, OperationRecord};
 use super::registers::{RegistersReport, registers};
@@ -200,7 +200,7 @@ impl Probed {
         reasons.extend(undecided(&registers).map(|reason| reason.to_string()));
         reasons.extend(operation.as_ref().and_then(OperationRecord::failure));
         let (mut probes, mut outages_ms) = (BTreeMap::new(), BTreeMap::new());
-        for (probe, (report, cost)) in went_through(&samples, &history, phases) {
+        for (probe, (report, cost)) in probe_reports(&samples, &history, phases) {
             if cost.is_none_or(|cost| cost > budget) {
                 let cost = length(cost.map(millis));
                 let (title, budget) = (Budget::of(probe).title(), budget.as_secs_f64());
@@ -268,7 +268,7 @@ mod tests {
             "{lost:?}"
         );
         let unread = probed(|evidence| evidence.history.stored = None, 5000);
-        let text = summary::went_through(&unread);
+        let text = summary::probe_summary(&unread);
         assert!(text.contains("losses not checked"), "{text}");
         let unread = unread.reasons;
         assert_eq!(unread.len(), 1, "{unread:?}");
@@ -302,8 +302,8 @@ mod tests {
         let verdict = crate::judge(&changed(resend));
         assert_eq!(verdict.probes[&Probe::Read].resent, 3);
         for text in [
-            summary::went_through(&probed(resend, 5000)),
-            summary::brief(&verdict),
+            summary::probe_summary(&probed(resend, 5000)),
+            summary::short_summary(&verdict),
             summary::summary(&verdict),
         ] {
             assert!(text.contains("shutting down: reads 3;"), "{text}");
@@ -324,7 +324,7 @@ mod tests {
         );
         let ms = partly.outages_ms[&Probe::Read].unwrap();
         assert!(ms > 9000.0, "{ms}");
-        let text = summary::went_through(&partly);
+        let text = summary::probe_summary(&partly);
         let reads = text.lines().find(|line| line.starts_with("  reads"));
         let expected = format!(" {:.2} s ", ms / 1e3);
         assert!(reads.unwrap().contains(&expected), "{expected}: {text}");

@@ -65,7 +65,7 @@ pub fn registers(history: &History) -> RegistersReport {
     report.mixed = lists::mixed(history, &names);
     for name in names {
         let own = calls.iter().filter(|call| call.register == name);
-        let own: Vec<Call> = own.filter(|call| matters(call)).cloned().collect();
+        let own: Vec<Call> = own.filter(|call| constrains_order(call)).cloned().collect();
         match order(&own) {
             Finding::Order(_) => {}
             Finding::Undecided => report.undecided.push(name.to_owned()),
@@ -132,7 +132,7 @@ fn without_unseen(calls: &[Call]) -> Vec<Call> {
 }
 
 /// Whether a call constrains the order. Rejected calls and unanswered reads do not.
-fn matters(call: &Call) -> bool {
+fn constrains_order(call: &Call) -> bool {
     match call.answer {
         Answer::Rejected(_) => false,
         Answer::Indeterminate(_) => call.ask != Ask::Read,
@@ -243,7 +243,7 @@ fn until(calls: &[Call], end: Moment) -> Vec<Call> {
         }
         call
     });
-    known.filter(matters).collect()
+    known.filter(constrains_order).collect()
 }
 
 /// Whether no completed call is in flight at `moment`.

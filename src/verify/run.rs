@@ -24,7 +24,6 @@ use regent_infra::host::priority::Priority;
 use regent_infra::site::Site;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 use regent_model::event::{Event, chain};
-use regent_model::node_time;
 use regent_model::plan::Plan;
 use regent_reconcile as reconcile;
 
@@ -84,16 +83,6 @@ pub async fn run(
     site: &Site,
     scenario: &Scenario,
     during: Option<&Operation>,
-    out: &Utf8Path,
-) -> Result<Verdict, VerifyError> {
-    run_with_checks(site, scenario, during, Checks::default(), out).await
-}
-
-/// Like [`run`], with the user's checks.
-pub async fn run_with_checks(
-    site: &Site,
-    scenario: &Scenario,
-    during: Option<&Operation>,
     checks: Checks,
     out: &Utf8Path,
 ) -> Result<Verdict, VerifyError> {
@@ -113,17 +102,7 @@ pub(super) const AFTER_COMMAND: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// As for [`run`].
-pub async fn during(
-    site: &Site,
-    operation: &Operation,
-    budget: Duration,
-    out: &Utf8Path,
-) -> Result<Verdict, VerifyError> {
-    during_with_checks(site, operation, budget, Checks::default(), out).await
-}
-
-/// Like [`during`], with the user's checks.
-pub async fn during_with_checks(
+pub async fn run_during_command(
     site: &Site,
     operation: &Operation,
     budget: Duration,
@@ -204,7 +183,7 @@ impl<'a> Run<'a> {
         let planned = SocketAddr::from(site.plan.endpoint());
         let endpoint = kubeconfig::endpoint(&text, planned)?;
         let endpoint = endpoint.with_labels(site.plan.verify_labels.clone());
-        let member = reconcile::member(site).await?;
+        let member = reconcile::working_control_plane_node(site).await?;
         let node = site.node(&member).ok_or(ProbesError::Died)?;
         let etcd = Etcd::connect(&site.plan, node).await?;
         let clock = Clock::start();
@@ -316,7 +295,7 @@ impl<'a> Run<'a> {
         self.record.phases.end = recording.ended;
         let checks = self.finish_checks().await;
         let stored = self.final_read().await;
-        let kept = self.kept().await;
+        let kept = self.read_every_member().await;
         if self.record.phases.fault.is_some() && self.scenario.heal {
             let site = self.left.as_ref().unwrap_or(self.site);
             let after = precondition::await_preconditions(site, RECOVERY_TIMEOUT).await;

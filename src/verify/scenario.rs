@@ -17,7 +17,7 @@ use super::operation::in_brief;
 pub const RESTART: &str = "restart-load-balancer";
 
 /// Its name in evidence, baselines and `matrix.json`. Commands and matrices accept it too.
-pub const RESTART_STORED: &str = "restart";
+pub(crate) const RESTART_STORED: &str = "restart";
 
 /// Five requests of each probe, at the lowest rate.
 const SHORTEST_HOLD: Duration = Duration::from_secs(1);
@@ -120,7 +120,6 @@ impl Scenario {
     }
 
     /// The pods or the Lease whose node the fault hits, if the target names any.
-    #[doc(hidden)]
     pub fn object(&self) -> Option<&ObjectTarget> {
         match self.fault.target()? {
             Target::NodeOf(object) => Some(object),
@@ -147,7 +146,6 @@ impl Scenario {
     }
 
     /// Like [`words`](Self::words), with the name that users see.
-    #[doc(hidden)]
     pub fn label(&self) -> String {
         match self.fault {
             Fault::RestartLoadBalancer => self.fault_label(),
@@ -302,7 +300,9 @@ impl FromStr for Target {
             "any-worker" => Self::AnyWorker,
             "virtual-ip-holder" => Self::VirtualIpHolder,
             "virtual-ip-standby" => Self::VirtualIpStandby,
-            object if ObjectTarget::is_meant(object) => Self::NodeOf(ObjectTarget::parse(object)?),
+            object if ObjectTarget::looks_like_object_target(object) => {
+                Self::NodeOf(ObjectTarget::parse(object)?)
+            }
             name => Self::Node(name.parse()?),
         })
     }

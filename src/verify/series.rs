@@ -52,7 +52,7 @@ pub struct Figure {
 
 /// Whether a series of `times` runs continues after `verdicts`. By default it stops at the first run that does not
 /// pass. A series that `measures` continues after failures, and repeats up to one void run for every four requested.
-pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
+pub fn series_continues(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
     let void = count(verdicts, Ruling::Void);
     match measures {
         true => verdicts.len() - void < times && void <= times.div_ceil(4),
@@ -74,7 +74,7 @@ const UNLUCKY: usize = 5;
 
 /// Whether a measuring series is acceptable: every valid run passed, except that one in five may narrowly exceed a
 /// budget. Without that allowance, a gate of ten runs would fail an unchanged cluster up to a quarter of the time.
-pub fn is_bearable(verdicts: &[Verdict]) -> bool {
+pub fn series_is_within_budget(verdicts: &[Verdict]) -> bool {
     let failed = || valid(verdicts).filter(|one| one.verdict == Ruling::Fail);
     failed().all(is_unlucky) && failed().count() <= valid(verdicts).count().div_ceil(UNLUCKY)
 }
@@ -273,7 +273,10 @@ mod tests {
             (&[Pass, Pass, Pass, Pass], false, false),
         ] {
             let runs = runs(before);
-            let goes = (goes_on(&runs, 4, false), goes_on(&runs, 4, true));
+            let goes = (
+                series_continues(&runs, 4, false),
+                series_continues(&runs, 4, true),
+            );
             assert_eq!(goes, (proves, measures), "{before:?}");
         }
     }
@@ -303,7 +306,7 @@ mod tests {
         ] {
             let all = [failed.clone(), vec![run(1.0); passed]].concat();
             let case = format!("{} and {passed}: {:?}", failed.len(), failed[0].budgets[0]);
-            assert_eq!(is_bearable(&all), bearable, "{case}");
+            assert_eq!(series_is_within_budget(&all), bearable, "{case}");
         }
     }
 

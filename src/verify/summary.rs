@@ -98,7 +98,7 @@ fn may_be_overloaded(verdict: &Verdict) -> bool {
 /// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.
 ///
 /// A run that never started has only its headline and reasons. [`summary`] is the `--verbose` form.
-pub fn brief(verdict: &Verdict) -> String {
+pub fn short_summary(verdict: &Verdict) -> String {
     if never_started(verdict) {
         return summary(verdict);
     }
@@ -198,7 +198,7 @@ fn probe_table(
 }
 
 /// Formats the results of `regent probe`.
-pub fn went_through(probed: &Probed) -> String {
+pub fn probe_summary(probed: &Probed) -> String {
     let mut text = String::new();
     for reason in &probed.reasons {
         let _ = writeln!(text, "{reason}");

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use crate::fixture::{assert_contains, judged};
     use crate::observation::Occurrence;
-    use crate::summary::{brief, summary};
+    use crate::summary::{short_summary, summary};
 
     #[test]
     fn a_verdict_names_the_timers_that_its_fault_did_not_outlast() {
@@ -123,7 +123,7 @@ mod tests {
         });
         let note = "note: the hold ended before the node would be NotReady (50 s), and before its pods would be \
                     evicted (350 s); `--hold 375` outlasts that";
-        assert_contains(&brief(&stock), note);
+        assert_contains(&short_summary(&stock), note);
         assert_contains(&summary(&stock), note);
     }
 

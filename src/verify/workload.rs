@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::Plan;
 
 use super::api::{Api, deployment};
@@ -16,7 +15,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why the workload could not be started.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(super) enum WorkloadError {
     /// An API request failed.
     #[error(transparent)]

@@ -130,7 +130,7 @@ fn a_missing_lab_suggests_up() {
         &["kubectl", "get", "nodes"],
         &["ssh", "m1"],
         &["logs", "m1"],
-        &["node", "cut", "m1"],
+        &["node", "power-cut", "m1"],
         &["verify"],
     ] {
         let output = regent(scratch.path(), args);

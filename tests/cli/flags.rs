@@ -11,8 +11,8 @@ fn counts_and_durations_of_zero_are_refused() {
         &["verify", "--fault", "packet-delay", "--milliseconds", "0"],
         &["verify", "--fault", "clock-ahead", "--seconds", "0"],
         &["verify", "--fault", "clock-behind", "--seconds", "0"],
-        &["node", "delay-packets", "m1", "--milliseconds", "0"],
-        &["node", "jump-clock", "m1", "--seconds", "0"],
+        &["node", "packet-delay", "m1", "--milliseconds", "0"],
+        &["node", "clock-ahead", "m1", "--seconds", "0"],
         &["probe", "--for", "0s"],
         &["probe", "--for", "999ms"],
     ] {
@@ -60,7 +60,7 @@ fn flags_take_go_durations() {
 #[test]
 fn verbose_after_a_wrapping_command_is_passed_on() {
     use clap::Parser as _;
-    use regent::cli::args::Cli;
+    use regent_cli::args::Cli;
 
     for command in [&["kubectl"][..], &["exec"], &["exec", "ls"], &["ssh", "m1"]] {
         for flag in ["-v", "-v=6", "-v6", "--verbose", "--v=6"] {

@@ -139,7 +139,7 @@ fn verbose_logs_to_standard_error_unless_regent_log_overrides_it() {
         (&["-v"], "", true),
         (&["--verbose", "--json"], "", true),
         (&["-v"], "regent=warn", false),
-        (&[], "regent::ops=debug", true),
+        (&[], "regent_ops=debug", true),
     ] {
         let output = Command::cargo_bin("regent")
             .unwrap()
@@ -152,7 +152,7 @@ fn verbose_logs_to_standard_error_unless_regent_log_overrides_it() {
             .unwrap();
         let log = stderr(&output);
         assert_eq!(
-            log.contains("DEBUG regent::ops"),
+            log.contains("DEBUG regent_ops"),
             is_logged,
             "{flags:?} {filter}: {log}"
         );

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, Command, CommandFactory};
-use regent::cli::args::Cli;
+use regent_cli::args::Cli;
 use serde_json::Value;
 
 use crate::json_output::regent;
@@ -12,7 +12,32 @@ use crate::{RELEASES, Scratch, text};
 /// Marks a line that restricts users. For these lines removals pass and additions fail.
 const REQUIRED: &str = " is required";
 
-/// One line for each thing that a script can rely on. An alias counts as a name, so a rename that keeps the old name passes.
+/// The spellings that were removed, with their upgrade step in the changelog. Each stands for all lines that begin with it.
+const REMOVED: [&str; 16] = [
+    "node cut",
+    "node unplug",
+    "node fill-disk",
+    "node write-protect",
+    "node fill-memory",
+    "node partition",
+    "node lose-packets",
+    "node delay-packets",
+    "node jump-clock",
+    "node kill --component",
+    "node stop --component",
+    "node pause --component",
+    "node packet-loss --outbound",
+    "node clock-ahead --back",
+    "verify --fault accepts restart",
+    "rehearse --fault accepts restart",
+];
+
+fn was_removed(line: &str) -> bool {
+    let starts = |spelling| format!("{line} ").starts_with(&format!("regent {spelling} "));
+    REMOVED.into_iter().any(starts)
+}
+
+/// One line for each thing that a script can rely on.
 fn interface() -> BTreeSet<String> {
     let mut command = Cli::command();
     command.build();
@@ -35,25 +60,14 @@ fn list(command: &Command, path: &str, lines: &mut BTreeSet<String>) {
         .get_subcommands()
         .filter(|sub| sub.get_name() != "help")
     {
-        for name in sub.get_all_aliases().chain([sub.get_name()]) {
-            list(sub, &format!("{path} {name}"), lines);
-        }
+        list(sub, &format!("{path} {}", sub.get_name()), lines);
     }
 }
 
 fn names(arg: &Arg) -> Vec<String> {
-    let long = arg
-        .get_all_aliases()
-        .into_iter()
-        .flatten()
-        .chain(arg.get_long());
-    let short = arg
-        .get_all_short_aliases()
-        .into_iter()
-        .flatten()
-        .chain(arg.get_short());
-    long.map(|name| format!("--{name}"))
-        .chain(short.map(|name| format!("-{name}")))
+    let long = arg.get_long().map(|name| format!("--{name}"));
+    long.into_iter()
+        .chain(arg.get_short().map(|name| format!("-{name}")))
         .chain(arg.get_index().map(|index| format!("<{index}>")))
         .collect()
 }
@@ -80,11 +94,7 @@ fn facts(arg: &Arg) -> Vec<String> {
         let defaults = arg.get_default_values().iter();
         facts.extend(defaults.map(|value| format!(" defaults to {}", value.display())));
         for value in arg.get_possible_values() {
-            facts.extend(
-                value
-                    .get_name_and_aliases()
-                    .map(|name| format!(" accepts {name}")),
-            );
+            facts.push(format!(" accepts {}", value.get_name()));
         }
     }
     facts
@@ -101,7 +111,9 @@ fn commands_and_flags_exist(release: &str) {
     assert!(released.contains("regent -f reads $REGENT_FILE"));
 
     let removed = released.difference(&current);
-    let removed: Vec<_> = removed.filter(|line| !line.ends_with(REQUIRED)).collect();
+    let removed: Vec<_> = removed
+        .filter(|line| !line.ends_with(REQUIRED) && !was_removed(line))
+        .collect();
     assert!(removed.is_empty(), "no longer true: {removed:#?}");
 
     let of_released_command = |line: &&String| {

@@ -5,8 +5,8 @@ use std::process::Output;
 use std::time::Duration;
 
 use assert_cmd::Command;
-use regent::event::Event;
-use regent::recipe::{Preview, RunSoFar};
+use regent_model::event::Event;
+use regent_reconcile::{Preview, ReconcileProgress};
 use serde_json::{Value, json};
 
 use crate::json_keys::{check, lost};
@@ -110,7 +110,7 @@ fn a_released_snapshot_is_listed() {
 
 #[test]
 fn a_dry_run_keeps_its_keys_and_step_names() {
-    let preview = Preview::of_first(&plan("lab/cluster.yaml"), RunSoFar::default());
+    let preview = Preview::of_first(&plan("lab/cluster.yaml"), ReconcileProgress::default());
     let current = serde_json::to_value(preview).unwrap();
     check("up-dry-run", &current.to_string()).unwrap();
     check("adopt", &current.to_string()).unwrap();

@@ -1,4 +1,4 @@
-//! What the released version offers keeps working: its files open, and its commands, JSON keys and library items exist.
+//! What the released version offers keeps working: its files open, and the commands and JSON keys of its manual exist.
 //!
 //! Additions pass and removals fail. The files are described in `tests/fixtures/released/README.md`.
 
@@ -7,19 +7,16 @@
 mod command_line;
 mod json_keys;
 mod json_output;
-mod layered_paths;
-mod library;
-mod public_items;
 mod stored;
 
 use std::fs;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::cluster_file::ClusterFile;
-use regent::lab::LabPaths;
-use regent::plan::Plan;
-use regent::spec::{Driver, DriverDecision, Machine};
+use regent_infra::lab::LabPaths;
+use regent_model::config::{Driver, DriverDecision, Machine};
+use regent_model::plan::Plan;
+use regent_ops::cluster_file::ClusterFile;
 
 /// The prefixes of the fixtures of release 0.1.0 and of commit `97d9e291`.
 const RELEASES: [&str; 2] = ["", "97d9e291/"];

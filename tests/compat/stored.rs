@@ -3,13 +3,13 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use regent::image::Lock;
-use regent::lab::{Record, Secrets};
-use regent::plan::Plan;
-use regent::recipe::{self, BackupError, OpenedBackup};
-use regent::spec::Connect;
-use regent::verify::{self, Baseline, Evidence, Grade, Matrix, Seen, Verdict};
+use regent_infra::lab::{Record, Secrets};
+use regent_model::config::Connect;
+use regent_model::plan::Plan;
+use regent_reconcile::{self, BackupError, OpenedBackup};
+use regent_store::image::Lock;
 use regent_store::image::Pins;
+use regent_verify::{self, Baseline, Evidence, Grade, Matrix, Seen, Verdict};
 use serde_json::Value;
 
 use crate::{RELEASES, Scratch, fixture, json_keys, plan, text};
@@ -30,7 +30,7 @@ fn record(kind: &str) -> (Record, Plan) {
 
     let recorded = record.plan.clone().unwrap();
     let wanted = plan(&format!("{kind}/cluster.yaml"));
-    recipe::check_reachable(&paths, &wanted).unwrap();
+    regent_reconcile::check_reachable(&paths, &wanted).unwrap();
     assert_eq!(recorded.kubernetes.tag(), "v1.37.2");
     // A node is recreated if one of these differs.
     let nodes = |plan: &Plan| -> Vec<_> {
@@ -189,9 +189,12 @@ fn is_judged_as_before(release: &str) {
 
     let then: Verdict =
         serde_json::from_slice(&fs::read(run.join("verdict.json")).unwrap()).unwrap();
-    let now = verify::judge(&evidence);
+    let now = regent_verify::judge(&evidence);
     assert_eq!((now.verdict, &now.ledger), (then.verdict, &then.ledger));
-    assert_eq!(verify::headline(&now), verify::headline(&then));
+    assert_eq!(
+        regent_verify::headline(&now),
+        regent_verify::headline(&then)
+    );
 }
 
 #[test]

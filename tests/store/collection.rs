@@ -5,8 +5,8 @@ use std::io::Read as _;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use regent::event::Events;
-use regent::store::StorePath;
+use regent_model::event::Events;
+use regent_store::StorePath;
 
 use crate::{Bench, Then};
 
@@ -85,7 +85,7 @@ fn a_collection_keeps_all_that_a_machine_boots() {
     assert_eq!(afterwards.removed.len(), 2);
 }
 
-/// FLAKY-GC: a path has the same name in every store, and another test had its own copy open.
+/// A path has the same name in every store, and another test had its own copy open.
 #[test]
 fn a_file_that_is_open_in_another_store_keeps_nothing() {
     let [own, other] = [Bench::new(), Bench::new()];

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
-use regent::event::{Event, Events};
-use regent::store::{Build, BuildError, Builder, Derivation, Encoding, Store};
+use regent_model::event::{Event, Events};
+use regent_store::{Build, BuildError, Builder, Derivation, Encoding, Store};
 
 use crate::{Bench, Diarist, Then, recorded};
 

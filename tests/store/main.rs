@@ -12,8 +12,8 @@ use std::thread;
 use std::time::SystemTime;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::event::{Event, Events};
-use regent::store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError, Tool};
+use regent_model::event::{Event, Events};
+use regent_store::{Build, BuildError, Builder, Derivation, Encoding, Store, StoreError, Tool};
 
 /// Writes a small tree, and one line to a diary for each time that it is built.
 #[derive(Debug, Clone)]
@@ -310,7 +310,7 @@ fn a_missing_tool_is_named_before_anything_is_built() {
         matches!(
             error,
             StoreError::Tool {
-                mend: "apt-get install it",
+                remedy: "apt-get install it",
                 ..
             }
         ),

@@ -14,7 +14,7 @@ use crate::harness::store;
 use crate::harness::verdicts::judge;
 use crate::scenarios::released;
 
-/// FIRST-FAIL. Each run is the first of a new cluster, and is not repeated.
+/// Each run is the first of a new cluster, and is not repeated.
 pub fn count_first_verdicts(lab: &Lab) -> Result {
     lab.write("")?;
     count("the first run of a new cluster", has_not_failed, |_| {
@@ -24,7 +24,7 @@ pub fn count_first_verdicts(lab: &Lab) -> Result {
     })
 }
 
-/// BUSY-UP. etcd's term counts its elections. One quiet run gives the term to compare with.
+/// etcd's term counts its elections. One quiet run gives the term to compare with.
 pub fn count_elections_beside_another_lab(HostedLab { lab, .. }: &HostedLab) -> Result {
     const CHURN: &str = "until [ -e enough ]; do regent up || true; regent down; done; rm enough";
     const TERM: &str = "cd /etc/kubernetes/pki/etcd
@@ -57,7 +57,7 @@ pub fn count_elections_beside_another_lab(HostedLab { lab, .. }: &HostedLab) -> 
     Ok(())
 }
 
-/// SLOW-START. The released binary creates the lab, so that both can open it. The first turn fills the store.
+/// The released binary creates the lab, so that both can open it. The first turn fills the store.
 pub fn time_verify_beside_the_release(lab: &Lab) -> Result {
     let released = released::binary("97d9e291")?;
     lab.write("")?;
@@ -77,7 +77,7 @@ pub fn time_verify_beside_the_release(lab: &Lab) -> Result {
     Ok(())
 }
 
-/// BUSY-LOOPS. The loops also run during the retries.
+/// The loops also run during the retries.
 pub fn count_verdicts_beside_busy_loops(lab: &Lab) -> Result {
     count(
         "a healthy cluster beside busy loops",
@@ -139,7 +139,7 @@ fn count(
         retries += printed(&output).matches("; retry ").count();
         println!(
             "        {}",
-            regent::verify::headline(&serde_json::from_value(verdict)?)
+            regent_verify::headline(&serde_json::from_value(verdict)?)
         );
     }
     let rulings = rulings

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use regent::config::Machine;
+use regent_model::config::Machine;
 
 use super::{Spread, compare, seconds};
 use crate::harness::prelude::*;

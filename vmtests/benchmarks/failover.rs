@@ -1,6 +1,6 @@
 //! The outages of failovers, and how well the gate notices longer ones.
 
-use regent::verify::{Budget, Dependency, Probe, Ruling, Verdict};
+use regent_verify::{Budget, Dependency, Probe, Ruling, Verdict};
 
 use super::creation::runs;
 use super::{Spread, compare};

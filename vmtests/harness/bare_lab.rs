@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
-use regent::config::{ClusterSpec, Driver, Memory};
-use regent::event::Events;
-use regent::infra::fault::{Impairment, Reach};
-use regent::infra::lab::{Lab, LabPaths};
-use regent::infra::node::Node;
-use regent::infra::provider::{self, Boot, Fault, NodeMedia, Provider};
-use regent::plan::derive::{self, ReferencedFiles};
-use regent::plan::{NodePlan, Plan};
-use regent::store::image::NodeImage;
+use regent_infra::fault::{Impairment, Reach};
+use regent_infra::lab::{Lab, LabPaths};
+use regent_infra::node::Node;
+use regent_infra::provider::{self, Boot, Fault, NodeMedia, Provider};
+use regent_model::config::{ClusterSpec, Driver, Memory};
+use regent_model::event::Events;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_model::plan::{NodePlan, Plan};
+use regent_store::image::NodeImage;
 
 use crate::harness::check::Result;
 use crate::scenarios::bare_labs;
@@ -168,7 +168,7 @@ impl Running {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let seen = self
             .runtime
-            .spawn(async move { impairment.seen(&ssh, reach).await });
+            .spawn(async move { impairment.measure_effect(&ssh, reach).await });
         let (_, holds) = self.runtime.block_on(seen)??;
         Ok(holds)
     }

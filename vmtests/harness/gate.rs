@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::image::NodeImage;
+use regent_store::image::NodeImage;
 
 use crate::harness::check::Result;
 

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::Sha256;
+use regent_store::Sha256;
 use serde_json::json;
 
 use crate::harness::check::{Result, contains, contains_all, eventually};

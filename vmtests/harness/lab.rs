@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::infra::lab::{LabPaths, Snapshot};
+use regent_infra::lab::{LabPaths, Snapshot};
 
 use crate::harness::check::{Result, eventually, expect};
 use crate::harness::mirror::Mirror;
@@ -136,7 +136,7 @@ impl Lab {
     /// Cuts the power of these nodes and deletes their disks.
     pub fn lose_disks(&self, nodes: &[&str]) -> Result {
         for node in nodes {
-            self.run(&format!("node cut {node}"))?;
+            self.run(&format!("node power-cut {node}"))?;
         }
         for node in nodes {
             fs::remove_dir_all(self.paths()?.node(&node.parse()?))?;

@@ -16,11 +16,11 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{ClusterSpec, Driver, KubernetesVersion};
-use regent::event::Events;
-use regent::plan::derive::{self, ReferencedFiles};
-use regent::store::image::{self, Lock, NodeImage};
-use regent::store::{Mirrors, Sha256};
+use regent_model::config::{ClusterSpec, Driver, KubernetesVersion};
+use regent_model::event::Events;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_store::image::{self, Lock, NodeImage};
+use regent_store::{Mirrors, Sha256};
 use regent_testing::registry::{Options, Registry};
 
 use crate::harness::check::Result;

@@ -5,10 +5,10 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::event::Events;
-use regent::infra::lab::{Lab, LabPaths};
-use regent::plan::Plan;
-use regent::store::image::NodeImage;
+use regent_infra::lab::{Lab, LabPaths};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
+use regent_store::image::NodeImage;
 
 use crate::harness::bare_lab::{holder, planned_machines};
 use crate::harness::check::Result;

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use regent::verify::Ruling;
+use regent_verify::Ruling;
 
 use crate::runner::lanes::{Exclusive, MACHINE};
 

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use regent::store::Sha256;
+use regent_store::Sha256;
 
 use crate::harness::process::succeeds;
 

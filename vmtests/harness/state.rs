@@ -1,10 +1,10 @@
 //! A state directory, and the check that its labs leave this machine as it was.
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::event::Events;
-use regent::infra::lab::residue::Snapshot;
-use regent::infra::lab::{Lab, LabPaths};
-use regent::plan::Plan;
+use regent_infra::lab::residue::Snapshot;
+use regent_infra::lab::{Lab, LabPaths};
+use regent_model::event::Events;
+use regent_model::plan::Plan;
 
 use crate::harness::check::{Result, eventually, expect};
 

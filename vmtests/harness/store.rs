@@ -3,10 +3,10 @@
 use std::sync::OnceLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::cli::show::{OutputFormat, Show};
-use regent::config::{Driver, KubernetesVersion};
-use regent::event::Events;
-use regent::store::image::{self, NodeImage};
+use regent_cli::show::{OutputFormat, Show};
+use regent_model::config::{Driver, KubernetesVersion};
+use regent_model::event::Events;
+use regent_store::image::{self, NodeImage};
 
 use crate::harness::bare_lab::planned;
 use crate::harness::check::Result;

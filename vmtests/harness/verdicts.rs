@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use regent::verify::{Ledger, RegistersReport, WatchReport};
+use regent_verify::{Ledger, RegistersReport, WatchReport};
 use serde_json::Value;
 
 use crate::harness::check::{Result, eventually, expect};
@@ -81,7 +81,7 @@ pub fn judge(command: impl Fn() -> Result<Command>) -> Result<Value> {
         let verdict = verdict.filter(|verdict| verdict["verdict"].is_string());
         let verdict = verdict.ok_or_else(|| format!("no verdict: {}", printed(&output)))?;
         if let Ok(parsed) = serde_json::from_value(verdict.clone()) {
-            println!("        {}", regent::verify::headline(&parsed));
+            println!("        {}", regent_verify::headline(&parsed));
         }
         let ruling = serde_json::from_value(verdict["verdict"].clone())?;
         let is_repeatable =

@@ -1,6 +1,6 @@
 //! Every journey, as a table of its fixture and its steps.
 //!
-//! TIMED-SCENARIOS: steps judge behaviour. Only `Bench` steps report times, and they set no limit on them.
+//! Steps judge behaviour. Only `Bench` steps report times, and they set no limit on them.
 
 pub mod capabilities;
 mod labs;

@@ -3,8 +3,8 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 
-use regent::infra::lab::Lab;
-use regent::plan::Plan;
+use regent_infra::lab::Lab;
+use regent_model::plan::Plan;
 
 use crate::harness::bare_lab::{Running, planned};
 use crate::harness::check::Result;

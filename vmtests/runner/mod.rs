@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
 
 use clap::Parser;
-use regent::cli::interrupt;
-use regent::infra::host_checks::{self, State};
+use regent_cli::interrupt;
+use regent_infra::host_checks::{self, State};
 use tokio_util::sync::CancellationToken;
 
 use self::journey::{Journey, Observer, Step, Suite};
@@ -89,7 +89,7 @@ fn missing_prerequisites() -> Option<String> {
     let missing = findings
         .into_iter()
         .filter_map(|finding| match finding.state {
-            State::Missing { what, mend: fix } => Some(format!("{what} ({fix})")),
+            State::Missing { what, remedy: fix } => Some(format!("{what} ({fix})")),
             State::Fine { .. } | State::Doubtful { .. } => None,
         });
     missing.reduce(|all, next| format!("{all}; {next}"))

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
 use quick_xml::escape::escape;
-use regent::cli::show::duration;
-use regent::event::chain;
+use regent_cli::show::duration;
+use regent_model::event::chain;
 
 use crate::harness::check::{Result, contains_all};
 

@@ -4,13 +4,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
-use regent::config::{ClusterSpec, Connect, Driver};
-use regent::event::Events;
-use regent::infra::lab::{Lab, LabError};
-use regent::infra::provider::{self, DomainState, Fault, ProviderError};
-use regent::plan::NodePlan;
-use regent::plan::derive::{self, ReferencedFiles};
-use regent::store::image::NodeImage;
+use regent_infra::lab::{Lab, LabError};
+use regent_infra::provider::{self, DomainState, Fault, ProviderError};
+use regent_model::config::{ClusterSpec, Connect, Driver};
+use regent_model::event::Events;
+use regent_model::plan::NodePlan;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_store::image::NodeImage;
 
 use crate::harness::bare_lab::{Part, Running, holder, planned};
 use crate::harness::check::{Result, eventually, expect};

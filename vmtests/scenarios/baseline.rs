@@ -1,6 +1,6 @@
 //! `regent verify --against` tells a regression from an unchanged cluster.
 
-use regent::verify::{Baseline, calibration_ms};
+use regent_verify::{Baseline, calibration_ms};
 
 use crate::harness::prelude::*;
 use crate::harness::process::finish_within;

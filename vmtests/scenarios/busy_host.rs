@@ -7,7 +7,7 @@ use crate::harness::verdicts::has;
 
 const SHORT_RUN: &str = "verify --fault packet-loss --percent 5 --target w1 --hold 2";
 
-/// BUSY-LOOPS. No cluster meets this budget, so only the host decides between `void` and `fail`. But no load on the host
+/// No cluster meets this budget, so only the host decides between `void` and `fail`. But no load on the host
 /// explains an outage that lasts as long as the fault.
 pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
     lab.write(&(nodes(1, 1) + "budgets: {hangingRequests: 1ms}\n"))?;
@@ -27,7 +27,7 @@ pub fn only_a_void_run_is_repeated(lab: &Lab) -> Result {
     Ok(())
 }
 
-/// FIRST-FAIL. The burst's extra requests would saturate a half busy host, and cause the outage that they measure.
+/// The burst's extra requests would saturate a half busy host, and cause the outage that they measure.
 pub fn only_a_quiet_host_gets_a_burst(lab: &Lab) -> Result {
     let half = std::thread::available_parallelism()?.get().div_ceil(2);
     for (busy_cpus, resolution_ms) in [(0, 50.0), (half, 200.0)] {

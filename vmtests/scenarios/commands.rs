@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use camino::Utf8PathBuf;
-use regent::verify::Ruling;
+use regent_verify::Ruling;
 use rustix::process::Signal;
 
 use crate::harness::prelude::*;
@@ -162,7 +162,7 @@ fn complete_runs(lab: &Lab) -> Result<BTreeSet<Utf8PathBuf>> {
 /// One command changes the cluster and the other reports the lock holder, whichever starts first.
 pub fn one_of_two_operators_is_refused(lab: &Lab) -> Result {
     for second in ["up", "replace w1"] {
-        lab.run("node cut w1")?;
+        lab.run("node power-cut w1")?;
         let first = Background::start(lab.command("up")?)?;
         let mut outputs = [lab.output(second)?, first.finish()?];
         outputs.sort_by_key(|output| output.status.code());

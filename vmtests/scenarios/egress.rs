@@ -47,7 +47,7 @@ pub fn a_host_has_no_lab_yet(workspace: &Workspace) -> Result<HostedLab> {
     HostedLab::new(workspace)
 }
 
-/// RESOLV-LINK. The host's `/etc` is an overlay for the time of one `up`.
+/// The host's `/etc` is an overlay for the time of one `up`.
 pub fn names_resolve_if_resolv_conf_is_a_link(HostedLab { lab, outside }: &HostedLab) -> Result {
     let scratch = outside.directory();
     lab.write(&format!("{CLUSTER}network: {{egress: true}}\n"))?;

@@ -12,9 +12,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
-use regent::infra::provider::Fault;
-use regent::plan::NodePlan;
-use regent::store::image::NodeImage;
+use regent_infra::provider::Fault;
+use regent_model::plan::NodePlan;
+use regent_store::image::NodeImage;
 
 use crate::harness::bare_lab::{Running, holder, planned_machines};
 use crate::harness::check::Result;

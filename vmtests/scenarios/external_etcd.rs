@@ -28,10 +28,10 @@ pub fn a_load_balancer_and_a_node_of_etcd_are_lost(lab: &Lab) -> Result {
     let holders = &lab.json("status")?["endpoint"]["holders"];
     let balancer = holders[0].as_str().filter(|_| holders[1].is_null());
     lab.run(&format!(
-        "node cut {}",
+        "node power-cut {}",
         balancer.ok_or_else(|| format!("expected one holder, not {holders}"))?
     ))?;
-    lab.run("node cut e1")?;
+    lab.run("node power-cut e1")?;
     lab.store("meanwhile")?;
     lab.up_changes_it()?;
     lab.is_unchanged()?;

@@ -1,6 +1,6 @@
 //! Faults under load on the default cluster. Each must stay within the default budgets.
 
-use regent::verify::{ClientGoFigure, Verdict};
+use regent_verify::{ClientGoFigure, Verdict};
 
 use crate::harness::prelude::*;
 use crate::harness::regent::ssh_line;

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use regent::config::Driver;
-use regent::infra::fault::{Impairment, Reach};
-use regent::infra::provider::{Fault, Strength};
-use regent::plan::NodePlan;
+use regent_infra::fault::{Impairment, Reach};
+use regent_infra::provider::{Fault, Strength};
+use regent_model::config::Driver;
+use regent_model::plan::NodePlan;
 
 use crate::harness::bare_lab::Running;
 use crate::harness::check::{Result, eventually, expect};

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use camino::Utf8PathBuf;
-use regent::event::Events;
-use regent::store::image;
+use regent_model::event::Events;
+use regent_store::image;
 use regent_testing::registry::{Options, Registry};
 
 use crate::harness::check::{slow_down, slowed};
@@ -202,7 +202,7 @@ pub fn the_first_verdict_is_a_pass(user: &User) -> Result {
     equal(&verdict["subject"]["versions"]["tuning"], "fastest")
 }
 
-/// BUSY-UP. That includes the node that has rebooted in the verification.
+/// That includes the node that has rebooted in the verification.
 pub fn etcd_outweighs_the_other_pods(user: &User) -> Result {
     const WEIGHT: &str = r"group=$(grep -om 1 '/kubepods.*\.slice' /proc/$(pgrep --exact etcd)/cgroup)
         cd /sys/fs/cgroup; cat .$group/cpu.weight || echo $(($(cat cpu$group/cpu.shares) * 100 / 1024))";
@@ -212,7 +212,7 @@ pub fn etcd_outweighs_the_other_pods(user: &User) -> Result {
     )
 }
 
-/// The chart has a claim and a LoadBalancer Service, and its image comes from a registry. HOST-PORT: its only pod has port 80 of
+/// The chart has a claim and a LoadBalancer Service, and its image comes from a registry. Its only pod has port 80 of
 /// its node.
 pub fn helm_installs_an_application(user: &mut User) -> Result {
     user.host.lab.append(&format!(
@@ -231,7 +231,7 @@ pub fn helm_installs_an_application(user: &mut User) -> Result {
     equal(&eventually(|| user.ask_by_address())?, &user.page)
 }
 
-/// LOADED-THEN-PULLED. The application's node has pulled the same image under its own name.
+/// The application's node has pulled the same image under its own name.
 pub fn a_loaded_image_starts_where_it_was_also_pulled(user: &User) -> Result {
     let HostedLab { lab, outside } = &user.host;
     let archive = Images::of_program("busybox", &busybox()?, outside.directory())?

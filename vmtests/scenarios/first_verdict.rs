@@ -50,7 +50,7 @@ fn reach_a_verdict(lab: &Lab, files: &str, namespaces: &str, arguments: &str) ->
     ["golang", "install mmdebstrap", "a first build"]
         .into_iter()
         .try_for_each(|demand| lacks(&doctor, demand))?;
-    let store = regent::store::Store::open(&lab.directory().join("new/store"))?;
+    let store = regent_store::Store::open(&lab.directory().join("new/store"))?;
     let is_input = |name: &str| name.starts_with("go-") || name.ends_with(".deb");
     expect(
         !store.list()?.iter().any(|it| is_input(it.path.name())),

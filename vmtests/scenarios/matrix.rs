@@ -1,7 +1,7 @@
 //! `regent verify --matrix`: small matrices that are interrupted and resumed, and the built-in matrices.
 
 use camino::Utf8PathBuf;
-use regent::verify::{Cell, Grade, Matrix, Ruling, Seen};
+use regent_verify::{Cell, Grade, Matrix, Ruling, Seen};
 use rustix::process::Signal;
 
 use crate::harness::prelude::*;

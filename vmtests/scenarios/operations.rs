@@ -183,7 +183,7 @@ fn run_through_kills(lab: &Lab, begin: &str, one_in: u8, cuts_the_leader: bool) 
                 stored += &format!(" {name}");
             }
             if cuts_the_leader && let Some(leader) = lab.current_leader()? {
-                lab.run(&format!("node cut {leader}"))?;
+                lab.run(&format!("node power-cut {leader}"))?;
             }
         }
     }
@@ -216,7 +216,7 @@ fn kill_with_the_leader(lab: &Lab, [before, after, line, point]: [&str; 4]) -> R
     if lab.try_to_store(&between)? {
         stored += &format!(" {between}");
     }
-    lab.run(&format!("node cut {leader}"))?;
+    lab.run(&format!("node power-cut {leader}"))?;
     lab.run("up")?;
     lab.is_healthy()?;
     lab.is_unchanged()?;

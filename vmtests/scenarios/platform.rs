@@ -98,7 +98,7 @@ pub fn built_images_are_like_upstreams(lab: &Lab) -> Result {
     )
 }
 
-/// OLD-NFT. No mirrored release follows a built one, so a restart stands in for the upgrade.
+/// No mirrored release follows a built one, so a restart stands in for the upgrade.
 pub fn a_built_kube_proxy_leaves_upstreams_no_table(lab: &Lab) -> Result {
     lab.ssh(
         "w1",

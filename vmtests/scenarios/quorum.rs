@@ -88,7 +88,7 @@ pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
     let tear = "systemctl stop kubelet; pkill -KILL -x etcd; dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4096 seek=2 count=2048 conv=notrunc";
     lab.ssh("m1", tear)?;
     lab.ssh("m2", tear)?;
-    for verb in ["cut", "start"] {
+    for verb in ["power-cut", "start"] {
         for node in ["m1", "m2", "m3"] {
             lab.run(&format!("node {verb} {node}"))?;
         }

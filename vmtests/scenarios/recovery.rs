@@ -73,7 +73,7 @@ pub fn lost_markers_keep_the_ca_and_the_data(lab: &Lab) -> Result {
     let before = identity()?;
     is_repaired(lab, "markers", || {
         lab.ssh("m1", "rm -rf /var/lib/regent/*; sync")?;
-        lab.run("node cut m1").map(drop)
+        lab.run("node power-cut m1").map(drop)
     })?;
     equal(identity()?, before)
 }
@@ -149,7 +149,7 @@ pub fn a_master_without_its_disk_rejoins(lab: &Lab) -> Result {
 
 /// Every node loses power. `up` must not succeed until the cluster is really up.
 pub fn status_from_before_a_power_cut_is_not_trusted(lab: &Lab) -> Result {
-    let cut = |node| lab.run(&format!("node cut {node}")).map(drop);
+    let cut = |node| lab.run(&format!("node power-cut {node}")).map(drop);
     is_repaired(lab, "stale", || {
         ["lb1", "m1", "m2", "m3", "w1", "w2"]
             .into_iter()

@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
-use regent::config::RemoteUri;
-use regent::infra::lab::Lab;
-use regent::infra::provider::{Fault, ProviderError, examine_host};
-use regent::store::image::NodeImage;
+use regent_infra::lab::Lab;
+use regent_infra::provider::{Fault, ProviderError, examine_host};
+use regent_model::config::RemoteUri;
+use regent_store::image::NodeImage;
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;

@@ -1,6 +1,6 @@
 //! Tests of the simulated host and its outside, on which the scenarios with a way out rely.
 
-use regent::store::image::NodeImage;
+use regent_store::image::NodeImage;
 
 use crate::harness::outside::{self, Outside, Side};
 use crate::harness::prelude::*;

@@ -1,6 +1,6 @@
 //! Kubernetes on emulated virtual machines.
 
-use regent::verify::{Probe, Ruling, Verdict};
+use regent_verify::{Probe, Ruling, Verdict};
 
 use crate::harness::prelude::*;
 use crate::harness::process::finish_within;
@@ -22,7 +22,7 @@ pub fn a_control_plane_vm_loses_power(lab: &Lab) -> Result {
     until("kubectl get node m1", " Ready ")?;
     drop(up);
     eventually_within(Duration::from_secs(300), || lab.store("kept"))?;
-    lab.run("node cut m1")?;
+    lab.run("node power-cut m1")?;
     lab.run("node start m1")?;
     until("kubectl get configmap kept", "kept")?;
     // The API may still show a dead kubelet's last status.
@@ -60,6 +60,6 @@ pub fn three_control_plane_vms_lose_their_leader(lab: &Lab) -> Result {
         let is_stated = versions.get(key).is_some_and(|stated| stated == value);
         expect(is_stated, format!("{key}: {value} in {versions:?}"))?;
     }
-    println!("        {}", regent::verify::headline(&verdict));
+    println!("        {}", regent_verify::headline(&verdict));
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Other versions of Kubernetes than the default, built from source or downloaded from the mirror, and upgrades between them.
 
-use regent::config::{KubernetesVersion, Versions};
+use regent_model::config::{KubernetesVersion, Versions};
 
 use crate::harness::prelude::*;
 use crate::scenarios::operations::{ONE, THREE};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::thread;
 
 use jiff::Timestamp;
-use regent::config::Driver;
-use regent::event::Events;
-use regent::infra::lab::{Lab, LabPaths, Snapshot};
-use regent::infra::provider::{DomainState, Fault, ProviderError};
-use regent::infra::site::Site;
-use regent::ops;
-use regent::plan::{Mount, Plan};
-use regent::store::image::NodeImage;
+use regent_infra::lab::{Lab, LabPaths, Snapshot};
+use regent_infra::provider::{DomainState, Fault, ProviderError};
+use regent_infra::site::Site;
+use regent_model::config::Driver;
+use regent_model::event::Events;
+use regent_model::plan::{Mount, Plan};
+use regent_ops as ops;
+use regent_store::image::NodeImage;
 
 use crate::harness::bare_lab::{Running, planned_machines};
 use crate::harness::check::{Result, contains, equal, eventually, expect};
@@ -40,7 +40,7 @@ pub fn server_faults_work_on_a_vm(image: &NodeImage) -> Result {
 }
 
 /// One virtual machine boots its own kernel with its planned identity, and keeps synced data through a power cut.
-/// VM-DISK: its file system fills the default disk.
+/// Its file system fills the default disk.
 pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Result {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let node = &plan.nodes[0];
@@ -64,7 +64,7 @@ pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Result {
     state.nothing_is_left()
 }
 
-/// VM-MOUNTS. The host enforces `readOnly`, and keeps its files when the node goes. VM-DISK: all images are pinned.
+/// The host enforces `readOnly`, and keeps its files when the node goes. All images are pinned.
 pub fn a_vm_shares_directories_of_the_host(image: &NodeImage) -> Result {
     const FORCE: &str = "mount -o remount,bind,rw /config; touch /config/new 2>&1 || true";
     const UNPINNED: &str = "systemctl start containerd
@@ -205,7 +205,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Result {
 
     let then = SNAPSHOT.parse()?;
     let memory = save_on_a_thread(&paths, &plan, image)?;
-    Snapshot::put_back(&paths, &then, &Events::none())?;
+    Snapshot::restore_directory(&paths, &then, &Events::none())?;
     let running = Running::start(state.path(), &plan, image)?;
     assert!(running.boot(balancer)?);
     assert_eq!(running.run(balancer, MEMORY)?, memory);

@@ -122,7 +122,6 @@ pub fn start_brings_the_data_back_after_the_reboot(host: &Servers) -> Result {
     apparmor_denied_nothing(host)
 }
 
-/// NO-BRIDGE-FILTER.
 pub fn the_ci_example_gives_pods_dns(host: &Servers) -> Result {
     let job = include_str!("workstation/job.sh");
     contains(

@@ -26,7 +26,6 @@ const PASSWORDS: [&str; 4] = [
 
 /// A host of the inventory that becomes a node.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Host {
     name: String,
     pub login: Destination,

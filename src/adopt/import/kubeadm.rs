@@ -2,7 +2,7 @@
 
 use camino::Utf8Path;
 use regent_model::plan::custom::path_on_node;
-use regent_model::plan::{CONTROL_PLANE, is_written};
+use regent_model::plan::{CONTROL_PLANE, is_output_flag};
 use serde_json::{Value, json};
 
 use super::{Draft, drop_defaults, is_blank, scalar, take, take_list, take_map};
@@ -240,7 +240,7 @@ impl Converter<'_> {
         let is_input = value.starts_with('/')
             // A new cluster may not set this flag at all, and that refusal names the alternative.
             && name != "encryption-provider-config"
-            && !is_written(name)
+            && !is_output_flag(name)
             && !name.ends_with("prefix")
             && !ON_EVERY_NODE.iter().any(|it| value.starts_with(it));
         if is_input && !self.supply(&setting, component, value.into(), volumes) {

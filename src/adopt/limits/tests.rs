@@ -25,7 +25,7 @@ fn is_read_only(cluster: &Cluster, cause: &str) -> bool {
     cluster.ruled_out().len() == CHANGES.len() + 1 && limits.any(|it| it.cause.contains(cause))
 }
 
-/// PATCH: plain `kubeadm init` installs the newest patch release, which regent need not know. Kubelets may be three minor
+/// Plain `kubeadm init` installs the newest patch release, which regent need not know. Kubelets may be three minor
 /// versions older than the API server.
 #[test]
 fn any_patch_release_is_adopted() {
@@ -76,7 +76,6 @@ fn a_version_without_same_node_dns_gets_a_budget_that_it_can_meet() {
     assert!(!at("v1.34.3").file().contains("budgets"));
 }
 
-/// RESTATED-FLAGS
 #[test]
 fn restated_flags_rule_out_nothing() {
     let mut cluster = tutorial();

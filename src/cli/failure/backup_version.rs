@@ -6,7 +6,7 @@ use regent_infra::provider::Capabilities;
 use regent_model::config::KubernetesVersion;
 use regent_model::plan::Plan;
 
-use crate::ops::backup::{Unbuildable, buildable};
+use regent_ops::backup::{Unbuildable, buildable};
 
 /// A restore that was refused because of its version.
 pub(super) struct RestoreSteps<'a> {
@@ -107,7 +107,6 @@ mod tests {
         planned(|spec| spec.kubernetes = version.parse().unwrap())
     }
 
-    /// BACKUP-VERSION
     #[test]
     fn the_steps_lead_back_to_the_current_version() {
         let hints = hints("v1.35.4", &plan("1.37.2"), true);

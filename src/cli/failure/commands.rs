@@ -8,17 +8,17 @@ use regent_model::name::NodeName;
 
 use super::backup_version::{RestoreSteps, unbuildable_hint};
 use super::{Failure, Kind};
-use crate::ops::CommandError;
-use crate::ops::adopt::AdoptRefusal;
-use crate::ops::backup::BackupFailure;
-use crate::ops::cluster_file::ClusterFileError;
-use crate::ops::consent::ConsentError;
-use crate::ops::identity::{Mismatch, OtherCluster};
-use crate::ops::init::{InitError, NOTHING_WRITTEN};
-use crate::ops::referenced_files::ReferencedFileError;
-use crate::ops::restore::VersionMismatch;
-use crate::ops::rollback::RollbackError;
-use crate::ops::up::{HostSetup, LostServerError, UpError};
+use regent_ops::CommandError;
+use regent_ops::adopt::AdoptRefusal;
+use regent_ops::backup::BackupFailure;
+use regent_ops::cluster_file::ClusterFileError;
+use regent_ops::consent::ConsentError;
+use regent_ops::identity::{Mismatch, OtherCluster};
+use regent_ops::init::{InitError, NOTHING_WRITTEN};
+use regent_ops::referenced_files::ReferencedFileError;
+use regent_ops::restore::VersionMismatch;
+use regent_ops::rollback::RollbackError;
+use regent_ops::up::{HostSetup, LostServerError, UpError};
 
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Self {
@@ -209,7 +209,11 @@ impl From<ImportError> for Failure {
             ImportError::Unknown { .. } | ImportError::Empty(_) => {
                 "`--from` reads a kubeadm configuration, a kind configuration or an Ansible inventory"
             }
-            _ => NOTHING_WRITTEN,
+            ImportError::Read(..)
+            | ImportError::TooLarge(_)
+            | ImportError::Syntax { .. }
+            | ImportError::Conflict(_)
+            | ImportError::Yaml(_) => NOTHING_WRITTEN,
         };
         Self::usage(error).hint(hint)
     }

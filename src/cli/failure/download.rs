@@ -24,7 +24,10 @@ impl From<DownloadError> for Failure {
             DownloadError::Mismatch { .. } => {
                 "the file was discarded; check the mirror, and the pin in regent.lock"
             }
-            _ => return Self::operation(error),
+            DownloadError::File(_)
+            | DownloadError::NotFound { .. }
+            | DownloadError::TooLarge { .. }
+            | DownloadError::Invalid { .. } => return Self::operation(error),
         };
         Self::operation(error).hint(hint)
     }

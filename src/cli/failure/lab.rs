@@ -128,18 +128,23 @@ impl From<LabError> for Failure {
             LabError::SnapshotElsewhere(_) => Self::operation(error)
                 .hint("nothing was changed; to remove those nodes, run `regent down` first"),
             LabError::Remote(error) => error.into(),
-            LabError::Libvirt { source, .. } => match *source {
-                ProviderError::Left(ref left) => {
-                    let nodes: Vec<_> = left.keys().map(NodeName::as_str).collect();
-                    let hint = format!(
-                        "the other nodes are removed; run `regent down` again once the server answers, or add `--lost {}` if it is permanently lost",
-                        nodes.join(",")
-                    );
-                    Self::operation(source).hint(hint)
-                }
-                _ => (*source).into(),
-            },
-            _ => Self::operation(error),
+            LabError::Libvirt { source, .. } => {
+                let ProviderError::Left(left) = &*source else {
+                    return (*source).into();
+                };
+                let nodes: Vec<_> = left.keys().map(NodeName::as_str).collect();
+                let hint = format!(
+                    "the other nodes are removed; run `regent down` again once the server answers, or add `--lost {}` if it is permanently lost",
+                    nodes.join(",")
+                );
+                Self::operation(source).hint(hint)
+            }
+            LabError::Io { .. }
+            | LabError::Service { .. }
+            | LabError::Egress { .. }
+            | LabError::Unkillable { .. }
+            | LabError::NotHeld { .. }
+            | LabError::Key(_) => Self::operation(error),
         }
     }
 }
@@ -148,7 +153,7 @@ impl From<LabError> for Failure {
 mod tests {
     use super::*;
 
-    /// SECRETS: users have no copy of a file that only regent writes, so each hint must offer a way that works without one.
+    /// Users have no copy of a file that only regent writes, so each hint must offer a way that works without one.
     #[test]
     fn every_damaged_file_has_a_way_out() {
         for (path, hint) in [

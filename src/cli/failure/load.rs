@@ -3,7 +3,7 @@
 use regent_model::event::chain;
 
 use super::{Failure, Kind};
-use crate::ops::load::LoadError;
+use regent_ops::load::LoadError;
 
 const UNCHANGED: &str = "no image was loaded";
 

@@ -17,7 +17,7 @@ use regent_verify::{EvidenceError, MatrixError, VerifyError};
 use rustix::process::geteuid;
 
 use super::{Failure, Kind};
-use crate::ops::OpsError;
+use regent_ops::OpsError;
 
 /// The hint for a node whose SSH keys differ from the lab's. Restarting the node does not help.
 const OTHER_KEYS: &str = "the cluster's secrets.json is not the one that the node was created with; restore that file, or recreate the node with `regent replace NODE`";
@@ -80,7 +80,19 @@ impl From<ProviderError> for Failure {
             ProviderError::State { .. } => {
                 Self::operation(error).hint("`regent status` shows every node's state")
             }
-            _ => Self::operation(error),
+            ProviderError::Upload { .. }
+            | ProviderError::Libvirt { .. }
+            | ProviderError::Left(_)
+            | ProviderError::Missing { .. }
+            | ProviderError::Deadline { .. }
+            | ProviderError::Unkillable { .. }
+            | ProviderError::Io { .. }
+            | ProviderError::Media { .. }
+            | ProviderError::Part { .. }
+            | ProviderError::Copy { .. }
+            | ProviderError::Program { .. }
+            | ProviderError::Xml { .. }
+            | ProviderError::Dropped => Self::operation(error),
         }
     }
 }
@@ -91,7 +103,7 @@ impl From<FaultError> for Failure {
             FaultError::Provider(error) => error.into(),
             FaultError::Node(error) => error.into(),
             FaultError::Lab(error) => error.into(),
-            _ => Self::operation(error),
+            FaultError::NoNode(_) | FaultError::Missing { .. } => Self::operation(error),
         }
     }
 }
@@ -110,7 +122,11 @@ impl From<RemoteError> for Failure {
                 let hint = format!("connect as root: `qemu+ssh://root@{host}/system`");
                 Self::operation(error).hint(hint)
             }
-            _ => Self::operation(error),
+            RemoteError::Lost { .. }
+            | RemoteError::Silent { .. }
+            | RemoteError::Endless { .. }
+            | RemoteError::Refused { .. }
+            | RemoteError::Relay { .. } => Self::operation(error),
         }
     }
 }
@@ -119,7 +135,7 @@ impl From<OpsError> for Failure {
     fn from(error: OpsError) -> Self {
         match error {
             OpsError::Lab(error) => error.into(),
-            OpsError::Recipe(error) => error.into(),
+            OpsError::Reconcile(error) => error.into(),
             OpsError::Image(error) => error.into(),
             OpsError::Fault(error) => (*error).into(),
             OpsError::Faulty { .. } | OpsError::Elsewhere(_) => Self::operation(error),
@@ -149,7 +165,12 @@ impl From<KubernetesError> for Failure {
     fn from(error: KubernetesError) -> Self {
         match error {
             KubernetesError::Kubeconfig { .. } => Self::usage(error),
-            _ => Self::operation(error),
+            KubernetesError::Token
+            | KubernetesError::Proxy(_)
+            | KubernetesError::Unresolved { .. }
+            | KubernetesError::Endpoint(_)
+            | KubernetesError::Request { .. }
+            | KubernetesError::Expired { .. } => Self::operation(error),
         }
     }
 }
@@ -166,7 +187,14 @@ impl From<VerifyError> for Failure {
             VerifyError::Api(_) => Self::operation(error).hint(
                 "the API server must be reachable from here, and the kubeconfig's user must be allowed to create namespaces",
             ),
-            _ => Self::operation(error),
+            VerifyError::Evidence(_)
+            | VerifyError::Reconcile(_)
+            | VerifyError::Provider(_)
+            | VerifyError::Etcd(_)
+            | VerifyError::Page(_)
+            | VerifyError::Junit(_)
+            | VerifyError::Command(_)
+            | VerifyError::Probes(_) => Self::operation(error),
         }
     }
 }
@@ -187,7 +215,7 @@ impl From<EvidenceError> for Failure {
             EvidenceError::Schema { .. } => {
                 Self::usage(error).hint("judge it with the regent version that recorded it")
             }
-            _ => Self::usage(error),
+            EvidenceError::Foreign { .. } | EvidenceError::Format { .. } => Self::usage(error),
         }
     }
 }
@@ -202,7 +230,12 @@ impl From<ImageError> for Failure {
             ImageError::LockFile(error) => error.into(),
             ImageError::Pin(error) => (*error).into(),
             ImageError::Version { .. } | ImageError::Lock { .. } => Self::usage(error),
-            _ => Self::operation(error),
+            ImageError::NoRecipe { .. }
+            | ImageError::Recipe { .. }
+            | ImageError::Unbuilt { .. }
+            | ImageError::Absent { .. }
+            | ImageError::Packages { .. }
+            | ImageError::Path(_) => Self::operation(error),
         }
     }
 }
@@ -216,7 +249,7 @@ impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
         let full = error.is_full();
         match error {
-            StoreError::Tool { mend, .. } => Self::machine(error).hint(mend),
+            StoreError::Tool { remedy, .. } => Self::machine(error).hint(remedy),
             StoreError::Foreign { .. } => Self::usage(error)
                 .hint("nothing in it was changed; point REGENT_STORE or `--store` at a directory that holds only the store"),
             StoreError::Fetch(error) => error.into(),
@@ -229,7 +262,14 @@ impl From<StoreError> for Failure {
             }
             _ if full => Self::new(Kind::Operation, error)
                 .hint("free some disk space, or point REGENT_STORE at another disk; finished builds are kept"),
-            _ => Self::operation(error),
+            StoreError::File(_)
+            | StoreError::Build { .. }
+            | StoreError::Download(_)
+            | StoreError::Bundle(_)
+            | StoreError::Oci(_)
+            | StoreError::ImageCache(_)
+            | StoreError::Held { .. }
+            | StoreError::Busy { .. } => Self::operation(error),
         }
     }
 }
@@ -238,7 +278,11 @@ impl From<FetchError> for Failure {
     fn from(error: FetchError) -> Self {
         match error {
             FetchError::NoMirror => Self::machine(error),
-            _ => Self::operation(error),
+            FetchError::File(_)
+            | FetchError::Download(_)
+            | FetchError::Gone { .. }
+            | FetchError::Unreachable { .. }
+            | FetchError::Mismatch { .. } => Self::operation(error),
         }
     }
 }
@@ -257,7 +301,10 @@ impl From<ResolveError> for Failure {
     fn from(error: ResolveError) -> Self {
         match error {
             ResolveError::Fetch(error) => error.into(),
-            _ => Self::operation(error),
+            ResolveError::File(_)
+            | ResolveError::Image(_)
+            | ResolveError::Apt { .. }
+            | ResolveError::Answer { .. } => Self::operation(error),
         }
     }
 }
@@ -268,7 +315,12 @@ impl From<NewVersionError> for Failure {
             NewVersionError::NoCheckout
             | NewVersionError::Locked { .. }
             | NewVersionError::Unpublished { .. } => Self::usage(error),
-            _ => Self::operation(error),
+            NewVersionError::File(_)
+            | NewVersionError::Image(_)
+            | NewVersionError::Toolchain(_)
+            | NewVersionError::Go { .. }
+            | NewVersionError::Unsaid { .. }
+            | NewVersionError::Kubeadm { .. } => Self::operation(error),
         }
     }
 }
@@ -281,7 +333,6 @@ impl From<SiteError> for Failure {
             SiteError::NoHostKey(_) => {
                 Self::operation(error).hint("run `regent up` to create the missing key")
             }
-            _ => Self::operation(error),
         }
     }
 }
@@ -298,7 +349,7 @@ impl From<BackupError> for Failure {
             BackupError::Earlier { .. } => {
                 "nothing was changed; to replace this cluster by the backup's, run `regent down`, and then `regent up` with this backup"
             }
-            _ => "nothing was changed",
+            BackupError::Read { .. } | BackupError::Other { .. } => "nothing was changed",
         };
         Self::operation(error).hint(hint)
     }
@@ -315,12 +366,12 @@ impl From<ReconcileError> for Failure {
                 .hint("the full console output is in nodes/NODE/console.log in the lab's directory, or on a remote host in /var/lib/regent/volumes"),
             ReconcileError::Provider(error) => error.into(),
             ReconcileError::Image(error) => (*error).into(),
-            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind() == ChangeKind::Version) => {
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind == ChangeKind::Version) => {
                 Self::usage(error).hint(
                     "upgrades go one minor version at a time, and downgrades are not supported; set the next minor version in cluster.yaml",
                 )
             }
-            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind() == ChangeKind::Server) => {
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.kind == ChangeKind::Server) => {
                 Self::usage(error).hint(
                     "if a node's server is permanently lost, run `regent up --lost NODE` to move the node to the new one",
                 )
@@ -366,18 +417,19 @@ impl From<ReconcileError> for Failure {
             ReconcileError::WouldLose { .. } => Self::usage(error).hint(
                 "the node was not changed; delete them if they are not needed, then run the same command again. To keep a removed node, add it back to cluster.yaml",
             ),
-            ReconcileError::DataAtRisk(_) | ReconcileError::Volumes { .. } => Self::usage(error),
+            ReconcileError::DataAtRisk(_) => Self::usage(error),
             ReconcileError::Finalizers { .. } => Self::operation(error).hint(
                 "a controller removes its finalizer when it is done; if the controller no longer exists, remove the finalizer with `regent kubectl edit node NODE`",
             ),
             ReconcileError::Drain { .. } => Self::operation(error).hint(
                 "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
-            _ if error.has_unhealthy_etcd_member() => {
-                Self::operation(error).hint(
-                    "etcd keeps running without that member; see its log with `regent logs NODE`. If it does not recover, \
-                     `regent replace NODE` recreates the node, which copies the data from the other members",
-                )
+            ReconcileError::Unhealthy { ref failed_members, .. } if let [node, ..] = failed_members.as_slice() => {
+                let hint = format!(
+                    "etcd keeps running without that member; see its log with `regent logs {node}`. If it does not recover, \
+                     `regent replace {node}` recreates the node, which copies the data from the other members"
+                );
+                Self::operation(error).hint(hint)
             }
             ReconcileError::Connectivity(_) => Self::operation(error)
                 .hint("check the nodes with `regent status`, and run `regent up` to try again"),
@@ -386,7 +438,14 @@ impl From<ReconcileError> for Failure {
                     .hint("check the nodes with `regent status` and `regent logs NODE`, and run `regent up` to try again")
                     .hint("if nothing else helps, recreate an unhealthy node with `regent replace NODE`")
             }
-            _ => Self::operation(error),
+            ReconcileError::Etcd(_)
+            | ReconcileError::Refused(_)
+            | ReconcileError::LockFile(_)
+            | ReconcileError::Kubernetes(_)
+            | ReconcileError::File { .. }
+            | ReconcileError::Render(_)
+            | ReconcileError::Randomness(_)
+            | ReconcileError::Mismatch(_) => Self::operation(error),
         }
     }
 }

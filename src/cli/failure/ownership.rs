@@ -3,7 +3,7 @@
 use regent_infra::node::quoted;
 
 use super::Failure;
-use crate::ops::ownership::OwnershipError;
+use regent_ops::ownership::OwnershipError;
 
 impl From<OwnershipError> for Failure {
     fn from(error: OwnershipError) -> Self {

@@ -1,7 +1,7 @@
 //! Exit codes and hints for `stop` and `start`.
 
 use super::Failure;
-use crate::ops::power::PowerError;
+use regent_ops::power::PowerError;
 
 impl From<PowerError> for Failure {
     fn from(error: PowerError) -> Self {

@@ -1,14 +1,14 @@
 //! Exit codes and hints for errors from inspecting servers and existing clusters.
 
 use regent_adopt::{AdoptError, InventoryError};
-use regent_infra::server_checks::{DescribeError, LOG_IN, LookError};
+use regent_infra::server_checks::{DescribeError, InspectionError, LOG_IN};
 
 use super::Failure;
 
 impl From<AdoptError> for Failure {
     fn from(error: AdoptError) -> Self {
         match error {
-            AdoptError::Look(error) => error.into(),
+            AdoptError::Inspection(error) => error.into(),
             AdoptError::Kubernetes(error) => error.into(),
             AdoptError::Inventory(error) => error.into(),
             AdoptError::Closed(_) => Self::operation(error)
@@ -21,18 +21,21 @@ impl From<AdoptError> for Failure {
             AdoptError::Beyond(_) => Self::operation(error).hint(
                 "nothing was changed; `regent doctor --cluster` still shows how the cluster would cope with losing a node",
             ),
-            _ => Self::operation(error),
+            AdoptError::Unread { .. }
+            | AdoptError::Yaml(_) => Self::operation(error),
         }
     }
 }
 
-impl From<LookError> for Failure {
-    fn from(error: LookError) -> Self {
+impl From<InspectionError> for Failure {
+    fn from(error: InspectionError) -> Self {
         match error {
-            LookError::Jump(error) => error.into(),
-            LookError::NoInterface { .. } => Self::usage(error)
+            InspectionError::Jump(error) => error.into(),
+            InspectionError::NoInterface { .. } => Self::usage(error)
                 .hint("omit `--interface` to use the one that reaches the other servers"),
-            other => Self::operation(other).hint(LOG_IN),
+            InspectionError::Ssh(_) | InspectionError::Refused { .. } => {
+                Self::operation(error).hint(LOG_IN)
+            }
         }
     }
 }
@@ -45,7 +48,6 @@ impl From<InventoryError> for Failure {
             InventoryError::Missing(_) => Self::usage(error).hint("an inventory's path is the same as for Ansible's `-i`"),
             InventoryError::Host { .. } => Self::usage(error)
                 .hint("`--key` and `--jump` override the inventory; without an inventory, ~/.ssh/config applies (root's under sudo)"),
-            _ => Self::usage(error),
         }
     }
 }

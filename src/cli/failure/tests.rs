@@ -23,14 +23,14 @@ fn text_has_the_error_its_causes_and_the_hints() {
 /// Expired certificates must not be reported as an SSH problem.
 #[test]
 fn an_api_failure_on_the_node_gets_no_ssh_hint() {
-    let refused = || regent_infra::server_checks::LookError::Refused {
+    let refused = || regent_infra::server_checks::InspectionError::Refused {
         host: "root@192.0.2.11".to_owned(),
         said: "x509: certificate has expired".to_owned(),
     };
     let silent = Failure::from(regent_adopt::AdoptError::Silent(refused())).text();
     assert_contains(&silent, "certs check-expiration");
     assert_lacks(&silent, "ssh");
-    let closed = Failure::from(regent_adopt::AdoptError::Look(refused())).text();
+    let closed = Failure::from(regent_adopt::AdoptError::Inspection(refused())).text();
     assert_contains(&closed, "ssh");
 }
 
@@ -56,20 +56,21 @@ fn sudo_is_suggested_only_to_other_users() {
 /// Retrying does not help a member with corrupt data, so the hints must offer more.
 #[test]
 fn an_unhealthy_cluster_suggests_logs_and_replace() {
-    let unhealthy = |check: &str| {
+    let unhealthy = |check: &str, members: &[&str]| {
         let error = regent_reconcile::ReconcileError::Unhealthy {
             after: std::time::Duration::from_secs(180),
             checks: vec![check.to_owned()],
+            failed_members: members.iter().map(|name| name.parse().unwrap()).collect(),
         };
         Failure::from(error).text()
     };
-    let member = unhealthy("etcd: no healthy voting member: m2");
+    let member = unhealthy("etcd: no healthy voting member: m2", &["m2"]);
     assert_contains(&member, "etcd keeps running without");
-    let node = unhealthy("nodes: not ready: w1");
+    let node = unhealthy("nodes: not ready: w1", &[]);
     assert_lacks(&node, "etcd keeps running");
-    for output in [member, node] {
-        for way in ["`regent logs NODE`", "`regent replace NODE`"] {
-            assert_contains(&output, way);
+    for (output, name) in [(member, "m2"), (node, "NODE")] {
+        for command in ["logs", "replace"] {
+            assert_contains(&output, &format!("`regent {command} {name}`"));
         }
     }
 }
@@ -104,7 +105,7 @@ fn skipping_a_minor_version_suggests_the_next_one() {
 /// A moved store can be mounted at its old path, so the hint must not suggest `regent down`.
 #[test]
 fn a_moved_store_suggests_a_bind_mount() {
-    let output = Failure::from(crate::ops::OpsError::OtherStore {
+    let output = Failure::from(regent_ops::OpsError::OtherStore {
         recorded: "/var/lib/regent/store".into(),
         current: "/disk/store".into(),
     });
@@ -185,7 +186,7 @@ fn a_machine_that_does_not_boot_shows_its_console_and_offers_containers() {
             limit: std::time::Duration::from_secs(1),
         }),
     };
-    let text = Failure::from(crate::ops::up::UpError::NoBoot(error.into())).text();
+    let text = Failure::from(regent_ops::up::UpError::NoBoot(error.into())).text();
     assert_contains(&text, "Kernel panic");
     assert_contains(&text, "`lxc`");
 }

@@ -14,7 +14,7 @@ use super::line::line;
 use super::log;
 use super::phases::Phases;
 use super::record::EventLog;
-use crate::cli::failure::add_flags;
+use crate::failure::add_flags;
 
 /// How events are displayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Show {
     }
 
     /// A handle that adds more flags, such as ` --twin`, to suggested commands.
-    pub(in crate::cli) fn of_lab(&self, flags: &str) -> Self {
+    pub(crate) fn of_lab(&self, flags: &str) -> Self {
         Self {
             messages: self.messages.clone(),
             begin: self.begin,
@@ -98,22 +98,22 @@ impl Show {
     }
 
     /// Adds the lab's flags to every `regent` command in `text`.
-    pub(in crate::cli) fn add_flags(&self, text: &str) -> String {
+    pub(crate) fn add_flags(&self, text: &str) -> String {
         add_flags(text, &self.flags)
     }
 
     /// From now on shows phases instead of single steps. JSON output and the event log are not affected.
-    pub(in crate::cli) fn group_into_phases(&self) {
+    pub(crate) fn group_into_phases(&self) {
         let _ = self.messages.send(Message::GroupIntoPhases);
     }
 
     /// From now on leaves out a verification's observations. JSON output and the event log are not affected.
-    pub(in crate::cli) fn hide_observations(&self) {
+    pub(crate) fn hide_observations(&self) {
         let _ = self.messages.send(Message::HideObservations);
     }
 
     /// Shows `tracing` records on standard error, as selected by `REGENT_LOG` or else by `verbose`.
-    pub(in crate::cli) fn capture_logs(&self, verbose: bool) {
+    pub(crate) fn capture_logs(&self, verbose: bool) {
         log::install(self.messages.clone(), self.begin, verbose);
     }
 

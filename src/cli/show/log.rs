@@ -29,18 +29,15 @@ pub(super) fn install(messages: Sender<Message>, start: Instant, verbose: bool) 
 /// `--verbose` enables only regent's crates, whose names all start with `regent`: dependencies may log secrets, such as request bodies.
 fn filter(variable: Option<String>, verbose: bool) -> String {
     match variable.filter(|filter| !filter.is_empty()) {
-        Some(filter) => with_inner_crates(&filter),
+        Some(filter) => with_crate_names(&filter),
         None if verbose => "regent=debug".to_owned(),
         None => "off".to_owned(),
     }
 }
 
-/// Users name a module by its path in the library, such as `regent::reconcile`. Its records have the inner crate's name.
-fn with_inner_crates(filter: &str) -> String {
-    const LAYERS: [&str; 6] = ["store", "clients", "infra", "reconcile", "adopt", "verify"];
-    LAYERS.iter().fold(filter.to_owned(), |filter, layer| {
-        filter.replace(&format!("regent::{layer}"), &format!("regent_{layer}"))
-    })
+/// Users name a layer as `regent::reconcile`. Its records have the name of its crate.
+fn with_crate_names(filter: &str) -> String {
+    filter.replace("regent::", "regent_")
 }
 
 /// The subscriber writes each record with a single call.
@@ -67,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_names_modules_by_their_public_paths() {
+    fn a_filter_names_modules_below_regent() {
         let typed = "regent::reconcile=debug,regent::infra::node=trace,regent::ops=info";
         assert_eq!(
             filter(Some(typed.to_owned()), false),
-            "regent_reconcile=debug,regent_infra::node=trace,regent::ops=info"
+            "regent_reconcile=debug,regent_infra::node=trace,regent_ops=info"
         );
     }
 }

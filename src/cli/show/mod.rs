@@ -16,6 +16,3 @@ pub(super) fn colours() -> bool {
     let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !refused && bars::Bars::are_shown()
 }
-
-// The name in release 0.1.0.
-pub use OutputFormat as Face;

@@ -1,11 +1,13 @@
 //! The hints and exit codes of the errors of `verify`, `rehearse`, `probe` and `node`.
 
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use camino::Utf8PathBuf;
 use regent_model::name::NodeName;
 use regent_verify::LocateError;
 
-use crate::cli::failure::Failure;
-use crate::ops::verify::{Refusal, VerificationError};
+use crate::failure::Failure;
+use regent_ops::verify::{Refusal, VerificationError};
 
 /// How an application gets into a twin.
 const DEPLOY_IN_TWIN: &str = "list the application under `manifests:` and its images under `images:` in cluster.yaml and run \
@@ -91,10 +93,10 @@ impl From<VerificationError> for Failure {
                 restore,
                 source,
             } => {
-                let failure = match *source {
-                    // The command that resumes the matrix must not get `--twin`.
-                    in_twin @ E::InTwin(_) => Self::from(in_twin).out_of_lab(),
-                    error => error.into(),
+                // The command that resumes the matrix must not get `--twin`.
+                let failure = match matches!(*source, E::InTwin(_)) {
+                    true => Self::from(*source).out_of_lab(),
+                    false => Self::from(*source),
                 };
                 let restore = restore
                     .map(|snapshot| format!(" --restore {snapshot}"))
@@ -108,13 +110,11 @@ impl From<VerificationError> for Failure {
             E::TwinExists(_) => {
                 Self::operation(error).hint("run `regent --twin down` to remove it")
             }
-            E::InTwin(error) => match *error {
-                // The twin is usually gone by now, so its pods cannot be listed.
-                E::Locate(error) if matches!(*error, LocateError::NoNode { .. }) => {
-                    Self::usage(*error).hint(DEPLOY_IN_TWIN)
-                }
-                error => Self::from(error).of_lab(" --twin"),
-            },
+            // The twin is usually gone by now, so its pods cannot be listed.
+            E::InTwin(error) if matches!(&*error, E::Locate(inner) if matches!(**inner, LocateError::NoNode { .. })) => {
+                Self::usage(*error).hint(DEPLOY_IN_TWIN)
+            }
+            E::InTwin(error) => Self::from(*error).of_lab(" --twin"),
             E::Reopen(_)
             | E::WriteBaseline(_)
             | E::WriteMatrix { .. }
@@ -144,9 +144,9 @@ fn interrupted(evidence: Option<Utf8PathBuf>, unhealed: Vec<(NodeName, String)>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::failure::Kind;
+    use crate::failure::Kind;
 
-    /// SIGHUP: every node that could not be healed is named, with the command that heals it.
+    /// Every node that could not be healed is named, with the command that heals it.
     #[test]
     fn an_interrupted_run_says_what_it_leaves() {
         let clean = interrupted(Some("evidence/run".into()), vec![]);

@@ -6,14 +6,14 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, value_parser};
 use regent_infra::fault::{self, Arguments, Component, Parameter};
 use regent_model::config::Limit;
-use regent_verify::{self as verify, Fault, RESTART, RESTART_STORED, Scenario, Target};
+use regent_verify::{self as verify, Fault, RESTART, Scenario, Target};
 
-use crate::cli::args::spelt;
+use crate::args::parse_as_in_file;
 
 /// A fault and its target.
 #[derive(Debug, Args)]
 #[group(id = "faults")]
-pub(in crate::cli) struct FaultArgs {
+pub(crate) struct FaultArgs {
     /// Fault to inject
     #[arg(long, default_value = "power-cut", value_parser = fault_names())]
     fault: FaultName,
@@ -68,7 +68,7 @@ enum FaultName {
 }
 
 impl FaultArgs {
-    pub(in crate::cli) fn scenario(self) -> Scenario {
+    pub(crate) fn scenario(self) -> Scenario {
         let arguments = Arguments {
             percent: self.percent,
             delay: Duration::from_millis(self.milliseconds.into()),
@@ -77,7 +77,7 @@ impl FaultArgs {
         };
         let mut scenario = Scenario::new(match self.fault {
             FaultName::Node(fault) => Fault::Node {
-                fault: fault.with(arguments),
+                fault: fault.with_arguments(arguments),
                 target: self.target,
             },
             FaultName::RestartLoadBalancer => Fault::RestartLoadBalancer,
@@ -93,7 +93,6 @@ fn fault_names() -> impl TypedValueParser<Value = FaultName> {
     let of_nodes =
         fault::Fault::ALL.map(|fault| PossibleValue::new(fault.name()).help(fault.about().help));
     let restart = PossibleValue::new(RESTART)
-        .alias(RESTART_STORED)
         .help("Restart haproxy on every load balancer; ignores --target");
     PossibleValuesParser::new(of_nodes.into_iter().chain([restart])).map(|name| {
         fault::Fault::named(&name).map_or(FaultName::RestartLoadBalancer, FaultName::Node)
@@ -112,7 +111,7 @@ fn positive() -> impl TypedValueParser<Value = u32> {
 fn parse_hold(text: &str) -> Result<Duration, String> {
     verify::checked_hold(match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => spelt::<Limit>(text)?.0,
+        Err(_) => parse_as_in_file::<Limit>(text)?.0,
     })
 }
 
@@ -139,7 +138,7 @@ fn help(parameter: Parameter) -> String {
 }
 
 /// A parameter's flag, for the `regent node` command of one fault.
-pub(in crate::cli) fn flag(parameter: Parameter) -> Arg {
+pub(crate) fn flag(parameter: Parameter) -> Arg {
     let (name, help) = describe(parameter);
     let all = FaultArgs::augment_args(clap::Command::new("verify"));
     let shared = all.get_arguments().find(|arg| arg.get_id() == name);
@@ -147,7 +146,7 @@ pub(in crate::cli) fn flag(parameter: Parameter) -> Arg {
 }
 
 /// Reads the value of a [`flag`].
-pub(in crate::cli) fn arguments(parameter: Parameter, matches: &ArgMatches) -> Option<Arguments> {
+pub(crate) fn arguments(parameter: Parameter, matches: &ArgMatches) -> Option<Arguments> {
     let name = describe(parameter).0;
     let number = || Some(u64::from(*matches.get_one::<u32>(name)?));
     let mut arguments = Arguments::DEFAULT;

@@ -15,7 +15,6 @@ use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use regent_model::node_time;
 use rustix::net::sockopt;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -55,7 +54,6 @@ impl Identity {
 
 /// Why a request to a member failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EtcdError {
     /// A certificate or key is invalid.
     #[error("cannot use etcd's client certificate: {0}")]
@@ -141,7 +139,7 @@ impl Client {
     }
 
     /// A copy of the client with another timeout.
-    pub fn patient(&self, timeout: Duration) -> Self {
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
             timeout,
             ..self.clone()
@@ -149,14 +147,14 @@ impl Client {
     }
 
     /// A copy of the client that reuses its connections. A TLS handshake costs both sides more than many requests.
-    pub fn keeping(&self) -> Self {
+    pub fn with_connection_reuse(&self) -> Self {
         Self {
             kept: Some(Arc::default()),
             ..self.clone()
         }
     }
 
-    fn kept(&self) -> Option<MutexGuard<'_, Kept>> {
+    fn open_connections(&self) -> Option<MutexGuard<'_, Kept>> {
         self.kept.as_ref()?.lock().ok()
     }
 
@@ -182,12 +180,15 @@ impl Client {
     /// Returns a member's status and its serializable and linearizable member lists, over one connection. A failed
     /// request gives none.
     pub async fn account(&self, at: SocketAddr) -> (Option<MemberStatus>, [Option<MemberList>; 2]) {
-        let (own, mut lists) = (self.keeping(), [None, None]);
+        let (own, mut lists) = (self.with_connection_reuse(), [None, None]);
         let status = own.status(at).await.ok();
         let ways = [Consistency::Serializable, Consistency::Linearizable];
         for (list, how) in lists.iter_mut().zip(ways) {
             // After a timeout the connection is gone, and the member is not asked again.
-            if own.kept().is_some_and(|kept| kept.contains_key(&at)) {
+            if own
+                .open_connections()
+                .is_some_and(|kept| kept.contains_key(&at))
+            {
                 *list = own.members(at, how).await.ok();
             }
         }
@@ -308,7 +309,10 @@ impl Client {
         let limit = self.timeout;
         let exchange = async {
             // The member may have closed the connection after its last response.
-            let known = match self.kept().and_then(|mut kept| kept.remove(&member)) {
+            let known = match self
+                .open_connections()
+                .and_then(|mut kept| kept.remove(&member))
+            {
                 Some(mut known) => known.sender.ready().await.is_ok().then_some(known),
                 None => None,
             };
@@ -317,7 +321,7 @@ impl Client {
                 None => self.connect(member).await?,
             };
             let answer = connection.exchange(member, path, body).await?;
-            if let Some(mut kept) = self.kept() {
+            if let Some(mut kept) = self.open_connections() {
                 kept.insert(member, connection);
             }
             Ok::<_, Failure>(answer)

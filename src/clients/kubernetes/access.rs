@@ -68,7 +68,6 @@ impl Access<'_> {
     }
 
     /// Whether both lead to one cluster, judging by the CAs that they trust. False if either cannot be loaded.
-    #[doc(hidden)]
     pub async fn is_same_cluster(self, other: Access<'_>) -> bool {
         let own = self.config().await.ok().and_then(|it| it.root_cert);
         let others = other.config().await.ok().and_then(|it| it.root_cert);
@@ -184,7 +183,7 @@ users: [{name: one, user: {}}]
         assert!(refused.contains("the proxy proxy,"), "{refused}");
     }
 
-    /// PROXY. Runs the proxy test in a child process, so that its environment does not affect other tests.
+    /// Runs the proxy test in a child process, so that its environment does not affect other tests.
     #[test]
     fn the_proxy_of_the_environment_is_ignored() {
         let test = "kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";

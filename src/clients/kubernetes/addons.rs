@@ -46,7 +46,6 @@ impl Kubernetes {
     }
 
     /// Whether `kube-system` has this Service.
-    #[doc(hidden)]
     pub async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
         let found = self.api::<Service>(SYSTEM).get_opt(name).await;
         Ok(found.map_err(failed("return a Service"))?.is_some())

@@ -91,7 +91,6 @@ impl DryRun {
         }
     }
 
-    #[doc(hidden)]
     pub fn cordon(node: &str) -> Self {
         Self {
             body: json!({ "spec": { "unschedulable": true } }),
@@ -99,7 +98,6 @@ impl DryRun {
         }
     }
 
-    #[doc(hidden)]
     pub fn delete_node(node: &str) -> Self {
         // The API server ignores the query of a DELETE that has a body.
         let options = json!({ "apiVersion": "v1", "kind": "DeleteOptions", "dryRun": ["All"] });
@@ -107,7 +105,6 @@ impl DryRun {
         Self::new(format!("delete Node {node}"), Method::DELETE, path, options)
     }
 
-    #[doc(hidden)]
     pub fn evict(pod: &HostedPod) -> Self {
         let HostedPod {
             namespace, name, ..
@@ -227,7 +224,6 @@ const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 impl Kubernetes {
     /// Sends the dry runs to the cluster of a kubeconfig, and returns those that admission control rejects, in order.
-    #[doc(hidden)]
     pub async fn rejections(
         kubeconfig: &Utf8Path,
         writes: &[DryRun],
@@ -251,7 +247,6 @@ impl Kubernetes {
     }
 
     /// The writes that encrypt Secrets with a new key, for one Secret of each namespace.
-    #[doc(hidden)]
     pub async fn secret_rewrites(&self) -> Result<Vec<DryRun>, KubernetesError> {
         #[derive(Deserialize)]
         struct Named {

@@ -10,7 +10,6 @@ use super::{Kubernetes, KubernetesError, failed, if_found};
 
 impl Kubernetes {
     /// Returns the stored object with the kind, namespace and name of this one, if there is one.
-    #[doc(hidden)]
     pub async fn stored(&self, object: &Value) -> Result<Option<Value>, KubernetesError> {
         let (api, name) = self.api_of(object);
         // The answer is the same if the kind does not exist.
@@ -19,7 +18,6 @@ impl Kubernetes {
     }
 
     /// Creates or updates an object by server-side apply.
-    #[doc(hidden)]
     pub async fn apply(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         let forced = PatchParams::apply("regent").force();
@@ -28,7 +26,6 @@ impl Kubernetes {
     }
 
     /// Deletes the object with the kind, namespace and name of this one, if there is one.
-    #[doc(hidden)]
     pub async fn delete_object(&self, object: &Value) -> Result<(), KubernetesError> {
         let (api, name) = self.api_of(object);
         let deleted = if_found(api.delete(name, &DeleteParams::background()).await);
@@ -52,14 +49,13 @@ impl Kubernetes {
 impl KubernetesError {
     /// Whether a write may succeed later: its kind is not served yet, its namespace is still being deleted, or the
     /// control plane is busy.
-    #[doc(hidden)]
     pub fn may_pass(&self) -> bool {
         match self.of_request() {
             Some(kube::Error::Api(status)) => {
                 matches!(status.code, 404 | 405 | 409 | 429 | 500..)
                     || status.message.contains("terminat")
             }
-            _ => self.is_nobody_there(),
+            _ => self.is_unanswered(),
         }
     }
 }

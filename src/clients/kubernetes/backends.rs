@@ -21,7 +21,6 @@ pub enum Backends {
 
 impl Kubernetes {
     /// Looks up a port, by number or name, of the Service `NAMESPACE/NAME`. `None` means its only TCP port.
-    #[doc(hidden)]
     pub async fn backends(
         &self,
         service: &str,

@@ -10,7 +10,7 @@ use regent_model::config::layout::{API_PORT, CERTIFICATES_DIR};
 use regent_model::config::yaml;
 use regent_model::plan::custom::VOLUME_PREFIX;
 use regent_model::plan::render::kubeadm::configuration;
-use regent_model::plan::{Plan, is_kubeadms, is_written};
+use regent_model::plan::{Plan, is_kubeadm_credential, is_output_flag};
 use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError, SYSTEM};
@@ -68,7 +68,6 @@ impl KubeadmSettings {
     }
 
     /// Reads it from a `ClusterConfiguration`.
-    #[doc(hidden)]
     pub fn read(configuration: &Value) -> Self {
         Self::extract(configuration, &MANAGED_KEYS)
     }
@@ -190,7 +189,7 @@ fn read_in<'a>(
         let below = file.strip_prefix(volume["mountPath"].as_str()?).ok()?;
         Some((flag["name"].as_str()?, whole.join(below)))
     });
-    let (written, read): (Vec<_>, Vec<_>) = named.partition(|(flag, _)| is_written(flag));
+    let (written, read): (Vec<_>, Vec<_>) = named.partition(|(flag, _)| is_output_flag(flag));
     let is_the_node_s = ["/etc/kubernetes/manifests", certificates.as_str()]
         .iter()
         .any(|own| Utf8Path::new(own).starts_with(whole));
@@ -199,7 +198,7 @@ fn read_in<'a>(
     }
     let files = read.into_iter().map(|(_, file)| file);
     files
-        .filter(|file| !is_kubeadms(file) && !file.starts_with(certificates))
+        .filter(|file| !is_kubeadm_credential(file) && !file.starts_with(certificates))
         .collect()
 }
 
@@ -231,7 +230,6 @@ impl Kubernetes {
     }
 
     /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
-    #[doc(hidden)]
     pub async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
         let text = self.config_value(SYSTEM, MAP, KEY).await?;
         Ok(text.as_deref().and_then(parsed).unwrap_or_default())

@@ -109,7 +109,7 @@ pub fn server(plan: &Plan) -> String {
 ///
 /// # Errors
 /// When the text is not a kubeconfig.
-pub fn addressed(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
+pub fn kubeconfig_with_endpoint_address(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
     let mut file = parse(kubeconfig).map_err(|error| error.to_string())?;
     let clusters = file.clusters.iter().filter_map(|it| it.cluster.as_ref());
     let mut servers = clusters.filter_map(|it| it.server.as_deref());
@@ -303,11 +303,11 @@ mod tests {
             authority.kubeconfig("api.example.org:8443", &authority.leaf(Vec::new(), None));
         let mut plan = regent_model::fixture::planned(|_| {});
         let read = |text: &str| serde_json::to_value(parse(text).unwrap()).unwrap();
-        let same = addressed(&kubeconfig, &plan).unwrap();
+        let same = kubeconfig_with_endpoint_address(&kubeconfig, &plan).unwrap();
         assert_eq!(read(&same), read(&kubeconfig));
         plan.network.endpoint_called = "api.example.org:8443".parse().ok();
         assert_eq!(server(&plan), "https://api.example.org:8443");
-        let after = addressed(&kubeconfig, &plan).unwrap();
+        let after = kubeconfig_with_endpoint_address(&kubeconfig, &plan).unwrap();
         let mut before = parse(&kubeconfig).unwrap();
         lead(
             &mut before,
@@ -326,11 +326,11 @@ mod tests {
     fn node_kubeconfig_cannot_run_programs_or_read_files() {
         let text = include_str!("fixtures/hostile-kubeconfig.yaml");
         let plan = regent_model::fixture::planned(|_| {});
-        let kept = addressed(text, &plan).unwrap();
+        let kept = kubeconfig_with_endpoint_address(text, &plan).unwrap();
         assert!(kept.contains("Y2E=") && kept.contains("Y3J0") && kept.contains("a2V5"));
         let found = ["/etc/x", "http://x", "insecure", "exec", "auth-provider"];
         assert!(found.iter().all(|word| !kept.contains(word)), "{kept}");
-        addressed("clusters: [", &plan).unwrap_err();
+        kubeconfig_with_endpoint_address("clusters: [", &plan).unwrap_err();
     }
 
     /// Recreating a deleted DNS Service must keep the user's edits to kube-proxy's configuration.

@@ -16,7 +16,6 @@ const MAX_MESSAGE: usize = 2000;
 /// Why a request to the API failed, or could not be sent.
 // thiserror would return `Request::source` as the cause, and kube displays that with a `Debug` dump.
 #[derive(Debug, derive_more::From)]
-#[non_exhaustive]
 pub enum KubernetesError {
     /// The kubeconfig cannot be used.
     Kubeconfig {
@@ -115,7 +114,7 @@ impl Error for KubernetesError {
 
 impl KubernetesError {
     /// Whether no API server answered. A load balancer closes connections until it has seen a healthy server.
-    pub fn is_nobody_there(&self) -> bool {
+    pub fn is_unanswered(&self) -> bool {
         matches!(
             self.of_request(),
             Some(kube::Error::Service(_) | kube::Error::HyperError(_))

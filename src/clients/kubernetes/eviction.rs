@@ -38,7 +38,6 @@ impl Leaving {
     }
 
     /// Reads the progress from a Node. A Node that was uncordoned since no longer counts as drained.
-    #[doc(hidden)]
     pub fn of(node: &Node) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let cordoned = node.spec.as_ref()?.unschedulable == Some(true);
@@ -82,7 +81,7 @@ pub enum Fate {
 
 impl Kubernetes {
     /// Cordons a Node and records the progress of its drain.
-    pub async fn leave(&self, node: &str, leaving: Leaving) -> Result<(), KubernetesError> {
+    pub async fn record_drain(&self, node: &str, leaving: Leaving) -> Result<(), KubernetesError> {
         let mut patch = json!({
             "metadata": { "annotations": { LEAVING: leaving.word() } },
             "spec": { "unschedulable": true },
@@ -95,7 +94,7 @@ impl Kubernetes {
         self.patch_node(node, patch).await
     }
 
-    /// Undoes [`leave`](Self::leave). A Node that was cordoned before stays cordoned.
+    /// Undoes [`record_drain`](Self::record_drain). A Node that was cordoned before stays cordoned.
     pub async fn stay(&self, node: &str) -> Result<(), KubernetesError> {
         let now = self.node(node).await?;
         let cordoned = now.is_some_and(|now| now.annotations().contains_key(CORDONED));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Kubernetes, KubernetesError, SYSTEM, configuration, failed, if_found};
 
 /// True if a DaemonSet installs the CNI configuration on every node.
-pub fn brings_network(daemons: &Value) -> bool {
+pub fn installs_cni(daemons: &Value) -> bool {
     let volumes = daemons.pointer("/spec/template/spec/volumes");
     let volumes = volumes.and_then(Value::as_array).into_iter().flatten();
     let mut paths = volumes.filter_map(|volume| volume["hostPath"]["path"].as_str());
@@ -21,8 +21,7 @@ impl Kubernetes {
     pub async fn forget_servers(&self) -> Result<(), KubernetesError> {
         let all: Api<DaemonSet> = Api::all(self.client());
         for daemons in self.list(all, "", "list DaemonSets").await? {
-            if let (true, Some(namespace)) = (brings_network(&json!(daemons)), daemons.namespace())
-            {
+            if let (true, Some(namespace)) = (installs_cni(&json!(daemons)), daemons.namespace()) {
                 self.delete::<DaemonSet>(&namespace, &daemons.name_any())
                     .await?;
             }

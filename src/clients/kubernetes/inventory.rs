@@ -101,7 +101,6 @@ pub struct Evictable {
 
 /// The pod templates of all workloads, which the nodes of one operation share. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct TemplateCache(Arc<Mutex<Option<(Instant, Templates)>>>);
 
 type Templates = Arc<[Template]>;
@@ -111,7 +110,6 @@ const TEMPLATES_LAST: Duration = Duration::from_secs(300);
 
 impl Kubernetes {
     /// Reads the inventory.
-    #[doc(hidden)]
     pub async fn inventory(&self) -> Result<Inventory, KubernetesError> {
         let budgets = "/apis/policy/v1/poddisruptionbudgets";
         let (nodes, pods, volumes, budgets, templates) = futures::try_join!(
@@ -131,7 +129,6 @@ impl Kubernetes {
     }
 
     /// Returns [`Inventory::local_data`] of one node, without listing the pods of others.
-    #[doc(hidden)]
     pub async fn local_data(
         &self,
         node: &NodeName,

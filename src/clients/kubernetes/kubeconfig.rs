@@ -53,7 +53,7 @@ pub(super) fn plain(file: &Kubeconfig) -> serde_json::Result<Value> {
 
 /// Returns the fingerprint of a kubeconfig's CA, if its server is `endpoint` and its client certificate is valid now.
 /// Otherwise says why it cannot be used.
-pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String> {
+pub fn check_kubeconfig(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String> {
     let (_, cluster, user) = read(path)?;
     if cluster.server != Some(format!("https://{endpoint}")) {
         return Err(format!("its server is not {endpoint}"));
@@ -67,7 +67,7 @@ pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String
 
 /// Returns the text of a complete kubeconfig, whatever its server, or says what is missing. Given a file without a
 /// cluster, kubectl would connect to localhost.
-pub fn whole(path: &Utf8Path) -> Result<String, String> {
+pub fn read_complete_kubeconfig(path: &Utf8Path) -> Result<String, String> {
     read(path).map(|(text, ..)| text)
 }
 
@@ -98,7 +98,7 @@ fn has_key(user: &AuthInfo) -> bool {
 }
 
 /// The CA certificate that a kubeconfig file trusts, by its fingerprint, whatever else is wrong with the file.
-pub fn trusted(path: &Utf8Path) -> Option<String> {
+pub fn trusted_ca(path: &Utf8Path) -> Option<String> {
     certificate::fingerprint(&authority(path)?)
 }
 
@@ -119,7 +119,7 @@ fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
 }
 
 /// True if a kubeconfig's client certificate has expired or is invalid.
-pub fn certificate_ended(kubeconfig: &[u8]) -> bool {
+pub fn client_certificate_has_expired(kubeconfig: &[u8]) -> bool {
     let user = || {
         let file = Kubeconfig::from_yaml(std::str::from_utf8(kubeconfig).ok()?).ok()?;
         file.auth_infos.into_iter().next()?.auth_info
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    /// SECRETS. A truncated file must count as unusable, or `up` would keep it and fail every time.
+    /// A truncated file must count as unusable, or `up` would keep it and fail every time.
     #[test]
     fn a_kubeconfig_that_is_truncated_anywhere_is_unusable() {
         let scratch = TempDir::new();
@@ -157,7 +157,10 @@ mod tests {
         let examined = |text: &str| {
             std::fs::write(&path, text).unwrap();
             let endpoint = "198.18.0.10:6443".parse().unwrap();
-            (examine(&path, endpoint).is_ok(), whole(&path).is_ok())
+            (
+                check_kubeconfig(&path, endpoint).is_ok(),
+                read_complete_kubeconfig(&path).is_ok(),
+            )
         };
         assert_eq!(examined(&text), (true, true));
         // Only the final newline may be missing.
@@ -171,7 +174,7 @@ mod tests {
         // The error does not quote the key.
         let spoilt = format!("{text}- name: [\n");
         std::fs::write(&path, &spoilt).unwrap();
-        let error = whole(&path).unwrap_err();
+        let error = read_complete_kubeconfig(&path).unwrap_err();
         assert_lacks(&error, &key(&text)[30..60]);
         // A file with another server is still complete.
         assert_eq!(

@@ -24,9 +24,6 @@ fn written(taint: &Taint) -> String {
 /// kubeadm's label that excludes control-plane nodes from cloud load balancers. `cluster.yaml` may name it too.
 pub(super) const UNBALANCED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// The prefix of the taints with which Kubernetes reports a node's condition.
-const CONDITIONS: &str = "node.kubernetes.io/";
-
 /// How often a patch is retried after a conflict. Several controllers write to a Node in its first seconds.
 const CONFLICT_RETRIES: u32 = 10;
 
@@ -37,7 +34,7 @@ pub(super) fn by_file(node: &NodePlan) -> NodePlan {
     if node.role == NodeRole::ControlPlane {
         node.labels.remove(UNBALANCED);
         node.taints
-            .retain(|taint| !is_kubeadms(&taint.key, &taint.effect));
+            .retain(|taint| !is_control_plane_taint(&taint.key, &taint.effect));
     }
     node
 }
@@ -89,7 +86,6 @@ impl From<NodeStatus> for LabelsAndTaints {
 impl LabelsAndTaints {
     /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's
     /// defaults stay until it has marked the node.
-    #[doc(hidden)]
     pub fn before_marking(mut self) -> Option<Self> {
         self.labels.remove(CONTROL_PLANE);
         self.removed_labels.clear();
@@ -97,7 +93,6 @@ impl LabelsAndTaints {
     }
 
     /// Whether the node must reject pods that a new Node would accept.
-    #[doc(hidden)]
     pub fn keeps_pods_away(&self) -> bool {
         self.cordoned || self.custom_taints().next().is_some()
     }
@@ -105,13 +100,13 @@ impl LabelsAndTaints {
     fn custom_taints(&self) -> impl Iterator<Item = &String> {
         self.taints.iter().filter(|words| {
             taint_of(words).is_some_and(|taint| {
-                !is_controller_taint(&taint.key) && !is_kubeadms(&taint.key, &taint.effect)
+                !is_controller_taint(&taint.key)
+                    && !is_control_plane_taint(&taint.key, &taint.effect)
             })
         })
     }
 
     /// Names the labels, annotations and taints that neither kubeadm nor Kubernetes sets by default.
-    #[doc(hidden)]
     pub fn customisations(&self) -> Vec<String> {
         let is_default = |key: &&String| {
             let key = key.trim_start_matches("beta.");
@@ -129,7 +124,6 @@ impl LabelsAndTaints {
     }
 
     /// Returns the keys of the annotations that are tied to the old machine, if the node now has another `address`.
-    #[doc(hidden)]
     pub fn invalid_at(&self, address: Ipv4Addr) -> Vec<String> {
         let old = self.address.as_ref();
         let Some(old) = old.filter(|old| **old != address.to_string()) else {
@@ -139,26 +133,11 @@ impl LabelsAndTaints {
         let bound = annotations.filter(|(key, value)| is_bound_to(old, key, value));
         bound.map(|(key, _)| key.clone()).collect()
     }
-
-    /// The settings for a control-plane node that joins these Nodes, or none to keep kubeadm's defaults. If all
-    /// control-plane nodes are untainted, the new one is too: their pods may have nowhere else to run after a loss.
-    pub fn of_newcomer<'a>(others: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
-        let others = others.into_iter();
-        let others = others.filter(|node| node.labels.contains_key(CONTROL_PLANE));
-        let mut others = others.peekable();
-        others.peek()?;
-        let mut taints = others.flat_map(|node| &node.taints);
-        let closed = taints.any(|taint| !taint.starts_with(CONDITIONS));
-        (!closed).then(|| Self {
-            labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
-            ..Self::default()
-        })
-    }
 }
 
 impl NodeStatus {
     /// True if a Node has the planned labels and taints, and none that were dropped since the plan `before`.
-    pub fn bears(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
+    pub fn has_labels_and_taints(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
         let (node, before) = transition(node, before);
         let label = |(key, value): (&String, _)| self.labels.get(key) == Some(value);
         let taint = |taint: &Taint| self.taints.contains(&written(taint));
@@ -172,8 +151,7 @@ impl NodeStatus {
     }
 
     /// Sets the planned labels and taints, and kubeadm's on a control-plane node that is not schedulable.
-    #[doc(hidden)]
-    pub fn bear(&mut self, node: &NodePlan) {
+    pub fn set_labels_and_taints(&mut self, node: &NodePlan) {
         let node = match node.role == NodeRole::ControlPlane && !node.schedulable {
             true => &closed(node.clone()),
             false => node,
@@ -229,7 +207,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// When the API does not answer, or rejects the change.
-    pub async fn give_back(
+    pub async fn restore_labels_and_taints(
         &self,
         node: &NodeName,
         old: &LabelsAndTaints,
@@ -252,7 +230,7 @@ impl Kubernetes {
 }
 
 /// True for kubeadm's taint of control-plane nodes.
-fn is_kubeadms(key: &str, effect: &str) -> bool {
+fn is_control_plane_taint(key: &str, effect: &str) -> bool {
     key == CONTROL_PLANE && effect == "NoSchedule"
 }
 
@@ -320,7 +298,9 @@ fn merged_taints(
     };
     taints.retain(|one| one.key != JOINING);
     if old.labels.contains_key(CONTROL_PLANE) {
-        taints.retain(|one| !is_kubeadms(&one.key, &one.effect) || had(one) || is_planned(one));
+        taints.retain(|one| {
+            !is_control_plane_taint(&one.key, &one.effect) || had(one) || is_planned(one)
+        });
     }
     for taint in old.taints.iter().filter_map(|words| taint_of(words)) {
         let mut present = taints.iter();

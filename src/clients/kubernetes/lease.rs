@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1 as coordination;
 use kube::api::{Api, Patch, PatchParams};
-use regent_model::node_time;
 
 use super::{Kubernetes, KubernetesError, SYSTEM, failed};
 

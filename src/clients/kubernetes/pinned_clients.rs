@@ -61,7 +61,6 @@ impl PinnedClient {
 
 impl Kubernetes {
     /// Lists the DaemonSets and Deployments whose API server is one of these addresses or names.
-    #[doc(hidden)]
     pub async fn pinned_clients(
         &self,
         nodes: &BTreeSet<String>,

@@ -13,7 +13,6 @@ const API_SERVER_IDENTITY: &str = "apiserver.kubernetes.io/identity";
 
 /// The pods to list.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub enum PodQuery<'a> {
     Name(&'a str),
     /// A label selector.
@@ -22,7 +21,6 @@ pub enum PodQuery<'a> {
 
 /// A pod and its node. It displays as `namespace/name`.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
-#[doc(hidden)]
 #[display("{namespace}/{name}")]
 pub struct PlacedPod {
     pub namespace: String,
@@ -50,7 +48,6 @@ pub(super) fn running_on(pod: &Pod) -> Option<&str> {
 
 impl Kubernetes {
     /// Lists pods in one namespace, or in all.
-    #[doc(hidden)]
     pub async fn placed_pods(
         &self,
         namespace: Option<&str>,
@@ -73,7 +70,6 @@ impl Kubernetes {
     }
 
     /// Returns the holder of a Lease, or none if there is no such Lease.
-    #[doc(hidden)]
     pub async fn held_lease(
         &self,
         namespace: &str,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use hyper::{Request, Response};
 use kube::client::Body;
 use kube::client::retry::RetryPolicy;
-use regent_model::node_time;
 use regent_model::wait::Wait;
 use rustls::CertificateError::{Expired, ExpiredContext};
 use tokio::time::Sleep;
@@ -114,11 +113,11 @@ pub async fn retry_within<T>(
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        if error.is_nobody_there() {
+        if error.is_unanswered() {
             answers_since = node_time::now();
         }
         let is_warming_up = error.is_forbidden() && node_time::since(answers_since) < RBAC_WARM_UP;
-        if !(error.is_nobody_there() || is_warming_up) || !wait.again().await {
+        if !(error.is_unanswered() || is_warming_up) || !wait.pause_for_retry().await {
             return Err(error);
         }
     }

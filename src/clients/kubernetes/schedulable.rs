@@ -67,10 +67,16 @@ mod tests {
         for (tainted, excluded) in [(true, true), (true, false), (false, true), (false, false)] {
             let known = node(tainted, excluded);
             for before in [None, Some(&usual), Some(&open)] {
-                assert_eq!(known.bears(&open, before), !tainted && !excluded);
+                assert_eq!(
+                    known.has_labels_and_taints(&open, before),
+                    !tainted && !excluded
+                );
             }
-            assert_eq!(known.bears(&usual, Some(&open)), tainted && excluded);
-            assert!(known.bears(&usual, Some(&usual)));
+            assert_eq!(
+                known.has_labels_and_taints(&usual, Some(&open)),
+                tainted && excluded
+            );
+            assert!(known.has_labels_and_taints(&usual, Some(&usual)));
         }
     }
 

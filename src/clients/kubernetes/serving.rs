@@ -128,7 +128,6 @@ fn check_pkcs10(pem: &[u8], node: &str, address: Ipv4Addr) -> Result<(), Request
 
 impl Kubernetes {
     /// Lists the pending CSRs for kubelets' serving certificates.
-    #[doc(hidden)]
     pub async fn serving_requests(&self) -> Result<Vec<ServingRequest>, KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let params = ListParams::default().fields(&format!("spec.signerName={SIGNER}"));
@@ -143,7 +142,6 @@ impl Kubernetes {
     }
 
     /// True if the requester's Node exists, and already did when the request was made.
-    #[doc(hidden)]
     pub async fn is_current(&self, request: &ServingRequest) -> Result<bool, KubernetesError> {
         let Some(name) = request.node() else {
             return Ok(false);
@@ -153,7 +151,6 @@ impl Kubernetes {
     }
 
     /// Approves a request that has passed [`ServingRequest::check`]. Fails if it has changed since it was listed.
-    #[doc(hidden)]
     pub async fn approve(&self, request: &ServingRequest) -> Result<(), KubernetesError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client());
         let patch = Patch::Merge(json!({

@@ -54,7 +54,6 @@ pub(super) fn taint_in_words(key: &str, value: &str, effect: &str) -> String {
 
 impl NodeStatus {
     /// Indexes Nodes, for code that looks up many of them.
-    #[doc(hidden)]
     pub fn by_name(nodes: &[Self]) -> HashMap<&str, &Self> {
         let nodes = nodes.iter().rev();
         nodes.map(|node| (node.name.as_str(), node)).collect()

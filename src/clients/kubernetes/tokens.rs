@@ -14,7 +14,6 @@ use super::{Kubernetes, KubernetesError, failed};
 impl Kubernetes {
     /// Returns the longest token lifetime, in seconds, that a live pod or a CSI driver requests, and the name of that
     /// object.
-    #[doc(hidden)]
     pub async fn longest_requested_token(&self) -> Result<Option<(i64, String)>, KubernetesError> {
         let pods: Vec<Pod> = self.list_all("/api/v1/pods", "list pods").await?;
         let drivers = self.list_all("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers");

@@ -8,7 +8,6 @@ use super::Component;
 
 /// The argument that a fault takes. Each selects one field of [`Arguments`], and has one command-line flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Parameter {
     Percent,
     Delay,
@@ -18,7 +17,6 @@ pub enum Parameter {
 
 /// A value for every [`Parameter`]. A fault reads only its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Arguments {
     pub percent: u8,
     pub delay: Duration,
@@ -27,7 +25,6 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    #[doc(hidden)]
     pub const DEFAULT: Self = Self {
         percent: 20,
         delay: Duration::from_millis(200),

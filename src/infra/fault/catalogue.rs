@@ -50,7 +50,7 @@ macro_rules! catalogue {
             ];
 
             /// The same fault with its argument taken from `arguments`.
-            pub fn with(self, arguments: Arguments) -> Self {
+            pub fn with_arguments(self, arguments: Arguments) -> Self {
                 match self {
                     Self::Outside(_) => self,
                     $(Self::Within(Impairment::$variant { .. }) => {
@@ -111,7 +111,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    #[doc(hidden)]
     pub fn about(self) -> About {
         match self {
             Self::Outside(fault) => outside::definition(fault).about,
@@ -120,7 +119,6 @@ impl Fault {
     }
 
     /// The fault with this name, and its default argument.
-    #[doc(hidden)]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|fault| fault.name() == name)
     }

@@ -11,8 +11,6 @@ use crate::provider::Strength;
 pub struct About {
     /// Its name in commands and matrices. Records and evidence store it, so it cannot change.
     pub name: &'static str,
-    /// Its name in `regent node` in release 0.1.0, which remains as a hidden alias.
-    pub alias: Option<&'static str>,
     /// One line for `--help`.
     pub help: &'static str,
     pub parameter: Option<Parameter>,

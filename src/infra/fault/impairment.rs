@@ -25,7 +25,6 @@ impl Impairment {
     }
 
     /// Whether the fault can be measured only while packets go to and from the node.
-    #[doc(hidden)]
     pub fn needs_traffic(self) -> bool {
         self.definition().needs_traffic()
     }
@@ -43,7 +42,11 @@ impl Impairment {
     ///
     /// # Errors
     /// If the node is unreachable.
-    pub async fn seen(self, node: &Node, reach: Reach) -> Result<(String, bool), NodeError> {
+    pub async fn measure_effect(
+        self,
+        node: &Node,
+        reach: Reach,
+    ) -> Result<(String, bool), NodeError> {
         let (fault, started) = (self.definition(), jiff::Timestamp::now().as_second());
         let output = run(node, fault.measure(reach)).await?;
         Ok(fault.proof(&Measurement {

@@ -20,7 +20,6 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 
 /// Why a fault could not be injected or reverted.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FaultError {
     /// The provider failed or refused.
     #[error(transparent)]
@@ -107,13 +106,13 @@ pub async fn missing(site: &Site, name: &NodeName, fault: Fault) -> Option<&'sta
 ///
 /// # Errors
 /// If the cluster has no such node, or the node is unreachable.
-pub async fn seen(
+pub async fn measure_effect(
     site: &Site,
     name: &NodeName,
     impairment: Impairment,
 ) -> Result<(String, bool), FaultError> {
     let (node, _, reach) = find_node(site, name)?;
-    Ok(impairment.seen(node, reach).await?)
+    Ok(impairment.measure_effect(node, reach).await?)
 }
 
 /// Records a fault and then injects it. Returns the instant just before the injection.

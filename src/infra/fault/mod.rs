@@ -23,6 +23,6 @@ pub use definition::{Effect, ServerImpact};
 pub use impairment::set_clock;
 pub use injection::strength_in_planned_lab;
 pub use injection::{
-    FaultError, inject, missing, revert, reverted, seen, strength, strength_within,
+    FaultError, inject, measure_effect, missing, revert, reverted, strength, strength_within,
 };
 pub use reach::Reach;

@@ -36,7 +36,7 @@ impl FromStr for Fault {
             (None, _) => Ok(fault),
             (Some(_), None) => Err(format!("`{text}`: `{name}` takes no argument")),
             (Some(argument), Some(parameter)) => match parameter.parse(argument) {
-                Some(arguments) => Ok(fault.with(arguments)),
+                Some(arguments) => Ok(fault.with_arguments(arguments)),
                 None => Err(format!("`{text}`: `{name}` takes {}", parameter.expected())),
             },
         }
@@ -111,7 +111,7 @@ mod tests {
         ] {
             let arguments = parameter.parse(text).unwrap();
             for fault in Fault::ALL {
-                let carries = fault.with(arguments).arguments() == arguments;
+                let carries = fault.with_arguments(arguments).arguments() == arguments;
                 assert_eq!(
                     carries,
                     fault.about().parameter == Some(parameter),

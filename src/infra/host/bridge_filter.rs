@@ -54,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// NO-BRIDGE-FILTER. A script stands in for the rule and the kernel.
+    /// A script stands in for the rule and the kernel.
     #[test]
     fn without_modprobe_a_rule_loads_the_module() {
         for (kernel, loads) in [("/bin/mkdir -p net/bridge", true), (":", false)] {

@@ -39,12 +39,12 @@ fn is_container(directory: &Utf8Path, domain: &str) -> bool {
 /// Returns the directories of all domains of a cluster, in every hierarchy.
 pub(crate) fn of_cluster(cluster: &ClusterName) -> io::Result<Vec<Utf8PathBuf>> {
     let mut found = machines()?;
-    found.retain(|directory| belongs(directory, cluster));
+    found.retain(|directory| belongs_to_cluster(directory, cluster));
     Ok(found)
 }
 
 /// Whether a cgroup belongs to a domain of the cluster.
-pub(crate) fn belongs(directory: &Utf8Path, cluster: &ClusterName) -> bool {
+pub(crate) fn belongs_to_cluster(directory: &Utf8Path, cluster: &ClusterName) -> bool {
     owner(directory)
         .strip_prefix(cluster.as_str())
         .and_then(|rest| rest.strip_prefix('-'))
@@ -151,7 +151,7 @@ pub(crate) fn freeze(domain: &str) -> io::Result<bool> {
     fs::write(group.join("cgroup.freeze"), "1")?;
     let wait = Wait::new(FREEZE_TIMEOUT, Duration::from_millis(5));
     while !fs::read_to_string(group.join("cgroup.events"))?.contains("frozen 1") {
-        if !wait.again_blocking() {
+        if !wait.pause_for_retry_blocking() {
             fs::write(group.join("cgroup.freeze"), "0")?;
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -202,7 +202,7 @@ pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
         for directory in tree(top).into_iter().rev() {
             // No event reports that the last dead process has left.
             while let Err(error) = ignore_missing(fs::remove_dir(&directory)) {
-                if !wait.again_blocking() {
+                if !wait.pause_for_retry_blocking() {
                     let message = format!("{directory}: {error}");
                     return Err(io::Error::new(error.kind(), message));
                 }
@@ -238,12 +238,12 @@ mod tests {
 
     use super::*;
 
-    /// FOREIGN. An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
+    /// An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
     #[test]
     fn a_cgroup_with_a_lab_s_name_is_judged_by_its_processes() {
         let scratch = TempDir::new();
         let top = scratch.join("demo-db");
-        assert!(belongs(&top, &"demo".parse().unwrap()));
+        assert!(belongs_to_cluster(&top, &"demo".parse().unwrap()));
         fs::create_dir_all(top.join("init.scope")).unwrap();
         assert!(!is_populated(&top));
         let members = top.join("init.scope/cgroup.procs");
@@ -270,8 +270,8 @@ mod tests {
         ] {
             let directory = Utf8Path::new("/sys/fs/cgroup/cpu/machine").join(directory);
             assert_eq!(owner(&directory), domain);
-            assert!(belongs(&directory, &cluster.parse().unwrap()));
-            assert!(!belongs(&directory, &"a".parse().unwrap()));
+            assert!(belongs_to_cluster(&directory, &cluster.parse().unwrap()));
+            assert!(!belongs_to_cluster(&directory, &"a".parse().unwrap()));
         }
         // A VM with the same name must not be taken for the lab's container.
         let named = |directory: &str| is_container(directory.into(), "demo-m1");

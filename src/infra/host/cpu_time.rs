@@ -45,7 +45,7 @@ impl NodeMeter {
         let is_own = |argument: &String| {
             let domain = argument.strip_prefix("guest=");
             let domain = domain.and_then(|rest| rest.split(',').next());
-            domain.is_some_and(|domain| cgroup::belongs(domain.into(), &self.cluster))
+            domain.is_some_and(|domain| cgroup::belongs_to_cluster(domain.into(), &self.cluster))
         };
         let own = process::all().filter(|process| process.arguments().iter().any(is_own));
         own.filter_map(|process| Some((process.pid.to_string(), process.cpu_time()?)))

@@ -27,7 +27,7 @@ pub(crate) fn enter(namespace: &File) -> io::Result<()> {
 }
 
 /// Moves the calling thread back to the network namespace in which this process started.
-pub(crate) fn leave() -> io::Result<()> {
+pub(crate) fn leave_namespace() -> io::Result<()> {
     ORIGINAL.get().map_or(Ok(()), switch_to)
 }
 
@@ -38,7 +38,7 @@ pub fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         return work();
     }
     let here = current()?;
-    leave()?;
+    leave_namespace()?;
     let done = work();
     switch_to(&here)?;
     done

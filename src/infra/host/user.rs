@@ -35,7 +35,6 @@ impl User {
         Self(geteuid().as_raw())
     }
 
-    #[doc(hidden)]
     pub fn is_root(self) -> bool {
         self.0 == 0
     }

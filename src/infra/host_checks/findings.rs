@@ -26,18 +26,19 @@ pub enum State {
         /// The observed fact and its consequence.
         what: String,
         /// The suggested remedy.
-        mend: String,
+        #[serde(rename = "mend")]
+        remedy: String,
     },
     /// The check failed.
     Missing {
         /// The observed fact.
         what: String,
         /// The command or action that repairs it.
-        mend: String,
+        #[serde(rename = "mend")]
+        remedy: String,
     },
 }
 
-#[doc(hidden)]
 pub fn finding(subject: impl Into<String>, state: State) -> Finding {
     Finding {
         subject: subject.into(),
@@ -45,23 +46,20 @@ pub fn finding(subject: impl Into<String>, state: State) -> Finding {
     }
 }
 
-#[doc(hidden)]
 pub fn fine(what: impl Into<String>) -> State {
     State::Fine { what: what.into() }
 }
 
-#[doc(hidden)]
 pub fn missing(what: impl Into<String>, remedy: impl Into<String>) -> State {
     State::Missing {
         what: what.into(),
-        mend: remedy.into(),
+        remedy: remedy.into(),
     }
 }
 
-#[doc(hidden)]
 pub fn doubtful(what: impl Into<String>, remedy: impl Into<String>) -> State {
     State::Doubtful {
         what: what.into(),
-        mend: remedy.into(),
+        remedy: remedy.into(),
     }
 }

@@ -7,14 +7,12 @@ use super::{Lab, LabError, Record};
 
 impl Record {
     /// Whether the cluster was adopted, even if its adopted nodes have all left since.
-    #[doc(hidden)]
     pub fn is_adopted(&self) -> bool {
         self.connection.inherited
     }
 
     /// Whether kubelets and add-ons keep the versions that they have. On host nodes those are the owner's choice, until
     /// regent upgrades the cluster or `wanted` asks for in-place upgrades.
-    #[doc(hidden)]
     pub fn keeps_versions(&self, wanted: &Plan) -> bool {
         let is_asked = wanted.upgrade == UpgradeStrategy::InPlace || self.is_upgraded_by(wanted);
         let before = self.before();
@@ -27,7 +25,6 @@ impl Record {
 impl Lab {
     /// Records that the cluster runs this version without regent having installed it, and forgets the images of other
     /// versions. The cluster must have no container nodes.
-    #[doc(hidden)]
     pub fn found_at(&self, version: KubernetesVersion) -> Result<(), LabError> {
         self.change(|record| {
             if let Some(plan) = record.plan.as_mut().filter(|it| it.kubernetes != version) {

@@ -38,7 +38,6 @@ const CLOSE: &str = include_str!("../scripts/close-egress.sh");
 impl Lab {
     /// Opens or closes the lab's way out, as the plan says. The lab's bridge must exist. Returns whether a service was
     /// started or stopped.
-    #[doc(hidden)]
     pub fn ensure_egress(&self, plan: &Plan) -> Result<bool, LabError> {
         let (Some(services), Some(holder)) = (self.services(), self.place().holder) else {
             return Ok(false);

@@ -12,7 +12,6 @@ use crate::provider::ProviderError;
 
 /// Why a lab could not be entered, found or taken down.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LabError {
     /// A file operation failed.
     #[error("{doing} {path}")]

@@ -125,7 +125,7 @@ impl Holder {
             if let Some(process) = marked(paths.root()).into_iter().find(holder) {
                 return Ok(Self(process));
             }
-            if !wait.again_blocking() {
+            if !wait.pause_for_retry_blocking() {
                 return Err(start_error(paths, &log));
             }
         }
@@ -304,7 +304,6 @@ mod tests {
     use crate::testing::{Process, eventually};
     use std::os::unix::process::CommandExt as _;
 
-    /// ROOT-MARK.
     #[test]
     fn only_root_s_mark_is_trusted() {
         let own = || Some("user:[1]".to_owned());
@@ -363,7 +362,7 @@ mod tests {
         assert!(!marked(root).contains(&child.id()));
     }
 
-    /// ROOT-MARK. Tests as much as the current user's privileges allow.
+    /// Tests as much as the current user's privileges allow.
     #[test]
     fn another_user_s_mark_is_ignored() {
         let root = Utf8Path::new("/nowhere/case-root-mark");

@@ -345,7 +345,6 @@ pub(super) mod tests {
         (LabId::placeholder(), connection)
     }
 
-    /// SECRETS.
     #[test]
     fn a_damaged_registration_is_an_error_but_keeps_nobody_from_going() {
         let directory = &TempDir::new();

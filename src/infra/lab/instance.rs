@@ -2,7 +2,6 @@
 
 mod enter;
 mod recorded;
-mod released;
 pub(super) mod stop;
 mod ways;
 
@@ -18,7 +17,6 @@ use regent_model::config::Driver;
 use regent_model::event::Events;
 use regent_model::file::{create_private_directory, write_whole};
 use regent_model::name::{LabId, NodeName};
-use regent_model::node_time;
 
 use super::holder::{self, Holder};
 use super::host::Host;
@@ -95,7 +93,7 @@ impl Lab {
     ///
     /// # Errors
     /// As for [`find`](Self::find).
-    pub fn again(&self) -> Result<Option<Self>, LabError> {
+    pub fn reload(&self) -> Result<Option<Self>, LabError> {
         Ok(Self::find(self.paths())?.map(|lab| Self {
             lock: self.lock.clone(),
             ..lab
@@ -177,7 +175,6 @@ impl Lab {
     }
 
     /// The lab's location, for a provider.
-    #[doc(hidden)]
     pub fn place(&self) -> &LabLocation {
         &self.place
     }
@@ -241,7 +238,6 @@ impl Lab {
 
     /// The admin kubeconfig for a [command](Self::command). If the API has a local port, this is a copy for that port,
     /// which is removed with this `Lab`.
-    #[doc(hidden)]
     pub fn kubeconfig_for_commands(&self) -> Result<Utf8PathBuf, LabError> {
         let own = self.paths().kubeconfig();
         let copy = self.place.route.forwarded().and_then(|directory| {

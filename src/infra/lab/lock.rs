@@ -82,7 +82,7 @@ impl Lock {
                 }
                 Err(TryLockError::Error(error)) => return Err(error.into()),
                 // flock(2) has no timeout.
-                Err(TryLockError::WouldBlock) if wait.again_blocking() => {}
+                Err(TryLockError::WouldBlock) if wait.pause_for_retry_blocking() => {}
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
                     file.read_to_string(&mut holder)?;

@@ -7,7 +7,6 @@ use super::LockFile;
 
 impl LockFile {
     /// The lock file that applies to a store, which may hold resolved versions in place of the built-in ones.
-    #[doc(hidden)]
     pub fn of_store(store: &Utf8Path) -> Result<Self, LockError> {
         let selected = Selector::new(store).select()?;
         let absolute = |path: Utf8PathBuf| camino::absolute_utf8(&path).unwrap_or(path);

@@ -138,13 +138,11 @@ impl LabPaths {
     }
 
     /// The archives from `regent load`, and the image cache's settings and records.
-    #[doc(hidden)]
     pub fn images(&self) -> Utf8PathBuf {
         self.root.join("images")
     }
 
     /// The operations that an adopted cluster ruled out when it was last inspected (JSON).
-    #[doc(hidden)]
     pub fn limits(&self) -> Utf8PathBuf {
         self.root.join("limits.json")
     }
@@ -155,7 +153,6 @@ impl LabPaths {
     }
 
     /// The whole output of programs that have failed on nodes (0600).
-    #[doc(hidden)]
     pub fn failures(&self) -> Utf8PathBuf {
         self.root.join("failures.log")
     }

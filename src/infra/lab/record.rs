@@ -61,14 +61,12 @@ pub struct Record {
         rename = "deleted",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub to_bear: BTreeMap<NodeName, LabelsAndTaints>,
+    pub labels_and_taints: BTreeMap<NodeName, LabelsAndTaints>,
     /// The unfinished conversion of a container node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub converting: Option<super::Conversion>,
     /// The nodes whose settings are changing in place, each with every setting that it may have now, oldest first.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub reconfiguring: BTreeMap<NodeName, Vec<ComponentSettings>>,
 }
 
@@ -210,7 +208,7 @@ impl Record {
             earlier: Vec::new(),
             operation: None,
             faults: Vec::new(),
-            to_bear: BTreeMap::new(),
+            labels_and_taints: BTreeMap::new(),
             converting: None,
             reconfiguring: BTreeMap::new(),
         })
@@ -266,7 +264,6 @@ impl Record {
     }
 
     /// The last applied plan, unless an operation has begun to apply another.
-    #[doc(hidden)]
     pub fn settled(&self) -> Option<&Plan> {
         let is_target = |plan: &&Plan| self.target().is_none_or(|target| target == *plan);
         self.plan.as_ref().filter(is_target)

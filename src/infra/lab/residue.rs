@@ -55,7 +55,7 @@ impl Snapshot {
         let is_other = |path: &Utf8PathBuf| {
             others
                 .iter()
-                .any(|(cluster, _)| cgroup::belongs(path, cluster))
+                .any(|(cluster, _)| cgroup::belongs_to_cluster(path, cluster))
         };
         let cgroups = cgroup::machines()?
             .into_iter()

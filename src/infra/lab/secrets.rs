@@ -71,7 +71,6 @@ mod tests {
     use super::*;
     use crate::lab::fixture::scratch;
 
-    /// SECRETS.
     #[test]
     fn damaged_secrets_are_an_error_and_stay_as_they_are() {
         let (_scratch, paths) = scratch();

@@ -12,7 +12,6 @@ use super::Record;
 /// A container node that is being replaced by a host node on the same server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[doc(hidden)]
 pub struct Conversion {
     /// The container node. The host node gets its number, and its Node's labels and taints.
     pub from: NodeName,
@@ -22,7 +21,6 @@ pub struct Conversion {
 impl Record {
     /// Returns every server that has or had a node: those of the running plan, of an unfinished `up`, and of earlier
     /// unfinished ones, which have left only a name.
-    #[doc(hidden)]
     pub fn servers(&self) -> Vec<KnownServer> {
         let planned = self.nodes().map(|node| KnownServer {
             address: node.address,

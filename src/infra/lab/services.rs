@@ -42,7 +42,6 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const QUOTED_LINES: usize = 5;
 
 /// A service, as it should run. It has no `Debug`, because its environment and configuration may hold secrets.
-#[doc(hidden)]
 pub struct Service {
     /// The stem of its file names, unique in the lab.
     pub name: String,
@@ -56,7 +55,6 @@ pub struct Service {
 
 /// The program of a service. It must stay in the foreground.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Program {
     /// `regent lab-service KIND NAME.conf`.
     Regent(&'static str),
@@ -95,7 +93,6 @@ pub struct Services {
 
 impl Lab {
     /// The lab's services, or `None` unless the lab is private.
-    #[doc(hidden)]
     pub fn services(&self) -> Option<Services> {
         Some(Services {
             directory: self.paths().services(),
@@ -229,7 +226,7 @@ impl Services {
                     return Ok(());
                 }
             }
-            if !wait.again_blocking() {
+            if !wait.pause_for_retry_blocking() {
                 let why = format!("it was not ready after {} s", TIMEOUT.as_secs());
                 return Err(self.failure(name, &why));
             }

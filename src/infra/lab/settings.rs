@@ -7,7 +7,6 @@ use super::{Lab, LabError};
 
 impl Lab {
     /// Records that a node has these settings, or is about to get them.
-    #[doc(hidden)]
     pub fn may_have_settings(
         &self,
         node: &NodeName,
@@ -22,13 +21,11 @@ impl Lab {
     }
 
     /// The settings that a node may have, oldest first. Empty if it has those of the recorded plan.
-    #[doc(hidden)]
     pub fn possible_settings(&self, node: &NodeName) -> Vec<ComponentSettings> {
         self.record().reconfiguring.remove(node).unwrap_or_default()
     }
 
     /// Records that a node has the settings of the recorded plan.
-    #[doc(hidden)]
     pub fn has_planned_settings(&self, node: &NodeName) -> Result<(), LabError> {
         self.change(|record| drop(record.reconfiguring.remove(node)))
     }

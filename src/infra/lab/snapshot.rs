@@ -167,11 +167,15 @@ impl Snapshot {
     ///
     /// # Errors
     /// When there is no such snapshot, the store has lost its nodes' image, or the lab cannot be taken down, or has its nodes elsewhere.
-    pub fn put_back(lab: &LabPaths, name: &SnapshotName, events: &Events) -> Result<(), LabError> {
+    pub fn restore_directory(
+        lab: &LabPaths,
+        name: &SnapshotName,
+        events: &Events,
+    ) -> Result<(), LabError> {
         Self::read(lab, name.clone())?;
         let kept = LabPaths::new(&Self::path(lab, name), lab.cluster());
         let image = Record::read(&kept)?.and_then(|record| record.image);
-        if image.is_some_and(|image| !image.is_there()) {
+        if image.is_some_and(|image| !image.is_in_store()) {
             return Err(LabError::SnapshotImage(name.clone()));
         }
         let partial = partial(lab);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use regent_model::node_time;
 use russh::client::Msg;
 use russh::{ChannelMsg, ChannelReadHalf, ChannelWriteHalf, Sig};
 use tokio::io::AsyncReadExt as _;

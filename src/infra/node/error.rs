@@ -9,7 +9,6 @@ use regent_model::name::NodeName;
 
 /// Why an operation on a node failed. Every variant but [`NodeError::Key`] names the node.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NodeError {
     /// A key could not be generated or read.
     #[error("the SSH key `{what}` is unusable")]

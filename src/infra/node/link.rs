@@ -5,7 +5,6 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
-use regent_model::node_time;
 use russh::cipher;
 use russh::client::{self, Handle};
 use russh::keys::key::PrivateKeyWithHashAlg;

@@ -113,7 +113,7 @@ pub(crate) mod tests {
             text: "true",
         };
         for (text, expected) in [
-            (&*file.with(["secret"]), "join.sh"),
+            (&*file.with_arguments(["secret"]), "join.sh"),
             (&format!("key=secret\n{}", file.plain()), "join.sh"),
             (
                 "kubeadm join --token abcdef.0123456789abcdef",

@@ -19,7 +19,7 @@ mod tests;
 pub use command::{CLEAN_ENV, Command, KUBE_ENV, Output, quoted};
 pub use error::{CommandError, CommandFailure, NodeError};
 pub use keys::KeyPair;
-pub use push::{NodeFile, sending};
+pub use push::{NodeFile, transfer_deadline};
 pub use script_file::ScriptFile;
 
 pub use crate::script_file;

@@ -29,7 +29,7 @@ pub struct NodeFile {
 pub(super) const RECEIVE: &str = include_str!("../scripts/receive-files.sh");
 
 /// The deadline for sending this many bytes to a node, assuming 4 MB/s and a slow disk.
-pub fn sending(bytes: u64) -> Duration {
+pub fn transfer_deadline(bytes: u64) -> Duration {
     Duration::from_secs(60 + bytes / 4_000_000)
 }
 
@@ -60,7 +60,7 @@ impl Node {
             0 => format!("push {}", first.path),
             more => format!("push {} and {more} more", first.path),
         };
-        let deadline = sending(content.len() as u64);
+        let deadline = transfer_deadline(content.len() as u64);
         Command::new(self.clone(), &title, line, content)
             .deadline(deadline)
             .run()

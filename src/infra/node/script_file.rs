@@ -4,7 +4,6 @@ use super::quoted;
 
 /// A POSIX shell script that is compiled into regent. Declare one with [`script_file!`].
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct ScriptFile {
     /// Its path as the source names it.
     pub path: &'static str,
@@ -27,7 +26,7 @@ impl ScriptFile {
     ///
     /// The arguments are set by a builtin, so they appear in no process list. The first line names the script, and is
     /// all that logs and errors show of it.
-    pub fn with<S: AsRef<str>>(self, arguments: impl IntoIterator<Item = S>) -> String {
+    pub fn with_arguments<S: AsRef<str>>(self, arguments: impl IntoIterator<Item = S>) -> String {
         let name = self.path.rsplit('/').next().unwrap_or(self.path);
         format!(
             ": {name}\n(\nset -- {}\n{}\n)\n",
@@ -38,7 +37,7 @@ impl ScriptFile {
 
     /// The same for a script without arguments.
     pub fn plain(self) -> String {
-        self.with([""; 0])
+        self.with_arguments([""; 0])
     }
 }
 
@@ -54,7 +53,8 @@ mod tests {
             path: "scripts/show.sh",
             text: "#!/bin/sh\nprintf '<%s>' \"$@\"\n[ $# != 0 ]",
         };
-        let text = script.with(["a b", "$(id) 'x'", ""]) + &script.plain() + "echo unreached";
+        let text =
+            script.with_arguments(["a b", "$(id) 'x'", ""]) + &script.plain() + "echo unreached";
         assert!(text.starts_with(": show.sh\n"), "{text}");
         let output = Command::new("sh").args(["-euc", &text]).output().unwrap();
         assert_eq!(

@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::Layout;
 use russh::Channel;
 use russh::client::Msg;
@@ -59,7 +58,6 @@ impl Node {
     }
 
     /// [`Node::new`] with a port.
-    #[doc(hidden)]
     pub fn at(
         name: &NodeName,
         address: SocketAddrV4,
@@ -102,7 +100,6 @@ impl Node {
     }
 
     /// Returns this session for a cluster with another layout than kubeadm's default.
-    #[doc(hidden)]
     pub fn with_layout(self, layout: &Layout) -> Self {
         Self(self.0, Arc::new(layout.clone()))
     }
@@ -114,13 +111,11 @@ impl Node {
 
     /// The node's port and directories. Every command gets them as `REGENT_API_PORT`, `REGENT_PKI` and
     /// `REGENT_ETCD_DATA`; a systemd unit must export [them](Layout::environment) itself.
-    #[doc(hidden)]
     pub fn layout(&self) -> &Layout {
         &self.1
     }
 
     /// Reads the cluster's CA certificate.
-    #[doc(hidden)]
     pub async fn read_ca(&self) -> Result<Vec<u8>, NodeError> {
         self.read(&self.layout().ca()).await
     }
@@ -185,7 +180,6 @@ impl Node {
     }
 
     /// Opens another SSH connection, for TCP connections that start on the node.
-    #[doc(hidden)]
     pub async fn tunnel(&self) -> Result<Tunnel, NodeError> {
         let shared = &*self.0;
         let link = connect(&shared.connector, &shared.client, &shared.host, CONNECT).await;

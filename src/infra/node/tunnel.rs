@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use regent_model::node_time;
 use russh::client::Msg;
 use russh::{Channel, ChannelOpenFailure, ChannelStream};
 use tokio::sync::oneshot;
@@ -25,7 +24,6 @@ pub struct Tunnel {
 
 /// Why a node did not open a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum TunnelError {
     /// The destination's answer. SSH does not tell the two apart.
     #[error("connection refused, or host unreachable")]

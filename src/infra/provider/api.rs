@@ -215,7 +215,6 @@ pub struct DomainChange {
 
 impl DomainChange {
     /// Broadcasts a change of a node.
-    #[doc(hidden)]
     pub fn tell(
         listeners: &broadcast::Sender<Self>,
         node: &NodeName,

@@ -10,7 +10,6 @@ use regent_model::plan::Plan;
 
 /// The properties of a provider that callers depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Capabilities {
     /// Nodes are on existing servers that other people use and change, not in a throw-away lab.
     pub existing_servers: bool,
@@ -27,7 +26,7 @@ pub struct Capabilities {
     pub timeouts: Timeouts,
 }
 
-/// Deadlines and polling intervals that depend on how fast nodes are. They are in [the nodes' time](regent_model::node_time).
+/// Deadlines and polling intervals that depend on how fast nodes are. They are in [the nodes' time](node_time).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
     /// From the start of a node until it answers on SSH.

@@ -16,7 +16,6 @@ pub(super) type Result<T, E = ProviderError> = std::result::Result<T, E>;
 
 /// Why a provider's operation failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProviderError {
     /// libvirt cannot be reached.
     #[error("libvirt does not answer at {uri}: {message} (libvirt error {code})")]
@@ -242,7 +241,6 @@ pub enum ProviderError {
 
 impl ProviderError {
     /// The error for a fault that cannot be injected into a node.
-    #[doc(hidden)]
     pub fn unsupported(node: &NodeName, fault: Fault, why: &'static str) -> Self {
         Self::cannot(fault.verb(), node, why)
     }

@@ -14,7 +14,6 @@ use super::Machine;
 
 /// Why no `cluster.yaml` can be written for these servers.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DescribeError {
     /// The servers that must share a subnet do not. Lists each server's address.
     #[error("the control-plane servers share no subnet: {}", .0.join("; "))]

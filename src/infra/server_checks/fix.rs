@@ -7,7 +7,7 @@ use camino::Utf8Path;
 use regent_model::event::{Events, chain};
 use regent_model::fan_out::on_nodes;
 
-use super::{Seen, run};
+use super::{InspectedServers, run};
 
 /// Enables IP forwarding in a file of its own. Other sysctl files are not reloaded, which could undo manual changes.
 pub(super) const FORWARD: &str = "echo net.ipv4.ip_forward=1 >/etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip_forward=1";
@@ -18,7 +18,7 @@ const UNDO: &str = "rm /etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip
 /// Repairs all servers concurrently, and reports each change with the command that undoes it. `config` is as for
 /// [`look`](super::look()). Returns whether anything was attempted. A failure is only a warning, because the next check
 /// reports the problem again.
-pub async fn fix(servers: &Seen, config: Option<&Utf8Path>, events: &Events) -> bool {
+pub async fn fix(servers: &InspectedServers, config: Option<&Utf8Path>, events: &Events) -> bool {
     let lacking = servers.machines.iter().filter(|machine| !machine.forwards);
     let each = lacking.map(async |machine| {
         let host = &machine.host;

@@ -5,7 +5,7 @@ use regent_model::fan_out::on_nodes;
 use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use super::look::values;
-use super::{LookError, run};
+use super::{InspectionError, run};
 use crate::host_checks::{Finding, State, doubtful, finding, missing};
 use crate::os::{DEBIAN, Family};
 use crate::provider::{UNINSTALL, inspection};
@@ -38,7 +38,9 @@ pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
                 plan,
             }
             .states(),
-            Err(LookError::Refused { .. }) if super::lets_in(server).await.is_err() => Vec::new(),
+            Err(InspectionError::Refused { .. }) if super::check_login(server).await.is_err() => {
+                Vec::new()
+            }
             Err(error) => vec![missing(
                 format!(
                     "cannot inspect the server: {}",

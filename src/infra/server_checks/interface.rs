@@ -65,7 +65,7 @@ pub(super) async fn choose<'a>(
             .map(|(_, one)| one.address.addr().to_string())
             .collect();
         // A server that fails here also fails the main check, which reports it.
-        let output = session.run(&SILENT_PEERS.with(peers)).await;
+        let output = session.run(&SILENT_PEERS.with_arguments(peers)).await;
         output.unwrap_or_default()
     });
     let silent = join_all(probes).await.concat();

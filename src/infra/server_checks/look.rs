@@ -40,7 +40,7 @@ pub const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or
 
 /// The facts about a set of servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct InspectedServers {
     /// The servers that were checked.
     pub machines: Vec<Machine>,
     /// The SSH destination and the error of each other server.
@@ -49,8 +49,7 @@ pub struct Seen {
 
 /// Why a server could not be checked.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum LookError {
+pub enum InspectionError {
     /// `ssh` could not be started.
     #[error("cannot run ssh")]
     Ssh(#[from] std::io::Error),
@@ -77,7 +76,7 @@ pub enum LookError {
     Jump(#[from] RemoteError),
 }
 
-impl LookError {
+impl InspectionError {
     /// Returns the server and its message, or the error itself if it is not one server's fault.
     fn refusal(self) -> Result<(String, String), Self> {
         match self {
@@ -91,11 +90,11 @@ impl LookError {
 /// the `named` interface, or else in a working shared network, or else at the addresses of their default routes.
 ///
 /// When `ssh` is missing, or a server lacks the named interface.
-pub async fn look(
+pub async fn inspect_servers(
     hosts: &[Destination],
     named: Option<&str>,
     config: Option<&Utf8Path>,
-) -> Result<Seen, LookError> {
+) -> Result<InspectedServers, InspectionError> {
     let listed = hosts.iter().map(async |host| {
         let mut session = SshSession::begin(host, config)?;
         let output = session.run(&interface::LIST.plain()).await?;
@@ -120,11 +119,11 @@ fn interfaces(
     host: &Destination,
     output: &str,
     named: Option<&str>,
-) -> Result<Vec<Interface>, LookError> {
+) -> Result<Vec<Interface>, InspectionError> {
     let mut has: Vec<_> = output.lines().filter_map(Interface::read).collect();
     has.retain(|one| named.is_none_or(|name| one.name == name));
     match named {
-        Some(name) if has.is_empty() => Err(LookError::NoInterface {
+        Some(name) if has.is_empty() => Err(InspectionError::NoInterface {
             host: host.to_string(),
             name: name.to_owned(),
             has: output.trim().replace('\n', ", "),
@@ -135,9 +134,9 @@ fn interfaces(
 
 /// Returns the successful results, and adds the failed servers to `closed`.
 fn split_failures<T>(
-    all: Vec<Result<T, LookError>>,
+    all: Vec<Result<T, InspectionError>>,
     closed: &mut Vec<(String, String)>,
-) -> Result<Vec<T>, LookError> {
+) -> Result<Vec<T>, InspectionError> {
     let mut found = Vec::new();
     for one in all {
         match one {
@@ -156,21 +155,16 @@ enum ApiRoute {
     Through(Login),
 }
 
-/// Like [`look`], for the servers of these nodes at their cluster addresses. Disk latency is measured only where etcd
+/// Like [`inspect_servers`], for the servers of these nodes at their cluster addresses. Disk latency is measured only where etcd
 /// will run. The servers also test their connections to the cluster's existing `members`.
 ///
 /// # Errors
-/// As for [`look`], or when the jump host does not forward connections.
-pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result<Seen, LookError> {
-    look_at_nodes_with(&Layout::default(), nodes, members).await
-}
-
-/// Like [`look_at_nodes`], for a cluster with this API port and etcd directory.
-pub async fn look_at_nodes_with(
+/// As for [`inspect_servers`], or when the jump host does not forward connections.
+pub async fn inspect_nodes(
     layout: &Layout,
     nodes: &[&NodePlan],
     members: &[&NodePlan],
-) -> Result<Seen, LookError> {
+) -> Result<InspectedServers, InspectionError> {
     let places = format!(
         "api_port={} etcd_data={}",
         layout.api_port, layout.etcd_data_dir
@@ -201,7 +195,7 @@ pub async fn look_at_nodes_with(
 ///
 /// # Errors
 /// When the login fails.
-pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
+pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, InspectionError> {
     let ask = format!("address={address}\n{TAKEN}");
     let output = run(host, None, &ask).await?;
     Ok(output.contains(&address.to_string()))
@@ -214,7 +208,7 @@ async fn check_all(
     mut closed: Vec<(String, String)>,
     route: ApiRoute,
     api_port: u16,
-) -> Result<Seen, LookError> {
+) -> Result<InspectedServers, InspectionError> {
     let looks = looks
         .into_iter()
         .map(async |(host, mut session, variables)| {
@@ -238,7 +232,7 @@ async fn check_all(
             machine.mtu.to_string(),
             format!("{api_port} {}", PORTS.join(" ")),
         );
-        let script = REACH.with([&*mtu, &*ports].iter().chain(&peers));
+        let script = REACH.with_arguments([&*mtu, &*ports].iter().chain(&peers));
         match peers.is_empty() {
             true => Ok(String::new()),
             false => session.run(&script).await,
@@ -264,7 +258,7 @@ async fn check_all(
             Err(error) => closed.push(error.refusal()?),
         }
     }
-    Ok(Seen { machines, closed })
+    Ok(InspectedServers { machines, closed })
 }
 
 /// Returns the value of every `key=` line.

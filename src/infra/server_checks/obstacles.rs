@@ -4,8 +4,8 @@ use regent_model::config::{KubeProxyMode, MachineAddress, Source};
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 use super::{
-    CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, platform,
-    system,
+    CGROUP, InspectedServers, Machine, Peer, clock, closed, disk_space, hardware, leftovers,
+    network, platform, system,
 };
 use crate::host_checks::{Finding, State, doubtful, finding, missing};
 
@@ -14,7 +14,7 @@ const IMAGES_MIB: u64 = 4 << 10;
 
 /// Returns the errors and warnings for running a regent node on each server. Such a node brings its own Kubernetes,
 /// settings and name.
-pub fn obstacles(servers: &Seen, plan: &Plan) -> Vec<Finding> {
+pub fn obstacles(servers: &InspectedServers, plan: &Plan) -> Vec<Finding> {
     let of = |machine: &Machine| {
         let is_here = |address: &MachineAddress| address.address.to_string() == machine.address;
         let mut nodes = plan.nodes.iter();

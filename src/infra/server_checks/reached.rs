@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::ssh_session::run;
-use super::{LookError, Machine};
+use super::{InspectionError, Machine};
 use crate::lab::{self, Login};
 
 /// Long enough for one lost packet to be resent.
@@ -33,7 +33,7 @@ pub(super) async fn are_reached(
     jump: Login,
     machines: &[Machine],
     api_port: u16,
-) -> Result<Vec<bool>, LookError> {
+) -> Result<Vec<bool>, InspectionError> {
     let listeners = |machine: &Machine| -> Vec<SocketAddrV4> {
         // `192.0.2.11 6443`
         let open = machine.open.iter().map(|open| open.replace(' ', ":"));
@@ -62,14 +62,14 @@ async fn listens(address: &str, port: u16) -> Option<bool> {
 ///
 /// # Errors
 /// When the login fails, or reaches a different server.
-pub async fn lets_in(machine: &MachineAddress) -> Result<(), LookError> {
-    let script = Login::from(machine).only_there("true");
+pub async fn check_login(machine: &MachineAddress) -> Result<(), InspectionError> {
+    let script = Login::from(machine).guard_by_address("true");
     run(&machine.login, None, &script).await.map(drop)
 }
 
 /// Returns the host name that a kubelet on this server would see.
-pub async fn host_name(machine: &MachineAddress) -> Result<String, LookError> {
-    let script = Login::from(machine).only_there("uname -n");
+pub async fn host_name(machine: &MachineAddress) -> Result<String, InspectionError> {
+    let script = Login::from(machine).guard_by_address("uname -n");
     run(&machine.login, None, &script).await
 }
 
@@ -82,10 +82,10 @@ pub async fn answers(machine: &MachineAddress) -> bool {
     if let Some(jump) = lab::jump_host([machine]) {
         let ports = [ssh, 6443, 10250].map(|port| SocketAddrV4::new(machine.address, port));
         let heard = tokio::task::spawn_blocking(move || lab::heard(jump, &ports, ANSWER));
-        let (login, heard) = join(lets_in(machine), heard).await;
+        let (login, heard) = join(check_login(machine), heard).await;
         return login.is_ok() || !matches!(heard, Ok(Ok(heard)) if heard.is_empty());
     }
     let ports = [ssh, 2379, 6443, 10250].map(|port| listens(&address, port));
-    let (login, ports) = join(lets_in(machine), join_all(ports)).await;
+    let (login, ports) = join(check_login(machine), join_all(ports)).await;
     login.is_ok() || ports.iter().any(Option::is_some)
 }

@@ -6,7 +6,7 @@ use camino::Utf8Path;
 use regent_model::config::Destination;
 use tokio::task::spawn_blocking;
 
-use super::LookError;
+use super::InspectionError;
 use crate::host::process::ProcessId;
 use crate::lab::{Login, RemoteError, Session, Shell};
 use crate::node::log;
@@ -26,7 +26,10 @@ pub(super) struct SshSession {
 
 impl SshSession {
     /// Starts to log in; `config` replaces the user's `~/.ssh/config`. The first script reports a failed login.
-    pub(super) fn begin(host: &Destination, config: Option<&Utf8Path>) -> Result<Self, LookError> {
+    pub(super) fn begin(
+        host: &Destination,
+        config: Option<&Utf8Path>,
+    ) -> Result<Self, InspectionError> {
         let shell = Shell::start(&Login::to(host, config), Session::Root);
         Ok(Self::new(shell.map_err(std::io::Error::other)?, host))
     }
@@ -40,7 +43,7 @@ impl SshSession {
     }
 
     /// Runs a script and returns its standard output.
-    pub(super) async fn run(&mut self, script: &str) -> Result<String, LookError> {
+    pub(super) async fn run(&mut self, script: &str) -> Result<String, InspectionError> {
         let (shell, script) = (self.take(), script.to_owned());
         let result = spawn_blocking(move || run_in(shell?, &script)).await;
         match result.map_err(std::io::Error::other)? {
@@ -51,7 +54,7 @@ impl SshSession {
             Err(said) => {
                 self.shell = Err(said.clone());
                 let host = self.host.clone();
-                Err(LookError::Refused { host, said })
+                Err(InspectionError::Refused { host, said })
             }
         }
     }
@@ -102,7 +105,7 @@ pub async fn run(
     host: &Destination,
     config: Option<&Utf8Path>,
     script: &str,
-) -> Result<String, LookError> {
+) -> Result<String, InspectionError> {
     let mut session = SshSession::begin(host, config)?;
     let stdout = session.run(script).await?;
     session.end().await;

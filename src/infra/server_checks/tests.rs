@@ -46,8 +46,8 @@ pub(super) fn machine(place: u8) -> Machine {
     }
 }
 
-pub(super) fn servers(machines: Vec<Machine>) -> Seen {
-    Seen {
+pub(super) fn servers(machines: Vec<Machine>) -> InspectedServers {
+    InspectedServers {
         machines,
         closed: Vec::new(),
     }
@@ -58,8 +58,8 @@ pub(super) fn messages(findings: Vec<Finding>) -> Vec<String> {
         .into_iter()
         .map(|Finding { subject, state }| match state {
             State::Fine { what } => format!("{subject} is fine: {what}"),
-            State::Doubtful { what, mend } | State::Missing { what, mend } => {
-                format!("{subject}: {what}; {mend}")
+            State::Doubtful { what, remedy } | State::Missing { what, remedy } => {
+                format!("{subject}: {what}; {remedy}")
             }
         });
     messages.collect()
@@ -171,7 +171,7 @@ fn a_firewall_may_close_unused_ports() {
 /// A failed login is one finding among those of the other servers.
 #[test]
 fn a_failed_login_does_not_stop_other_checks() {
-    let servers = Seen {
+    let servers = InspectedServers {
         machines: vec![machine(1)],
         closed: vec![("root@10.0.0.2".to_owned(), "Permission denied".to_owned())],
     };
@@ -320,7 +320,7 @@ fn an_older_kubernetes_gets_its_dns_budget() {
     }
 }
 
-/// NO-WORKERS. Three tainted nodes and no workers could not run any pod.
+/// Three tainted nodes and no workers could not run any pod.
 #[test]
 fn a_control_plane_without_workers_is_schedulable() {
     let machines: Vec<_> = (1..=4).map(machine).collect();
@@ -345,7 +345,6 @@ fn a_control_plane_without_workers_is_schedulable() {
     }
 }
 
-/// OLD-NFT.
 #[test]
 fn sets_that_crash_upstreams_kube_proxy_are_foreseen() {
     use regent_model::config::KubeProxyMode::Iptables;

@@ -101,7 +101,6 @@ impl Budgets {
     }
 
     /// Whether a budget limits a measurement of the client-go probe.
-    #[doc(hidden)]
     pub fn needs_client_go(self) -> bool {
         let informers = self.informer_staleness.or(self.informer_failover);
         informers.or(self.time_without_leader).is_some()
@@ -133,23 +132,19 @@ pub struct FailureShare(u8);
 
 impl FailureShare {
     /// The limit of an ordinary Service, whose dead backend keeps its share until its node is NotReady.
-    #[doc(hidden)]
     pub const ORDINARY_SERVICE: Self = Self(60);
 
     /// The `budgets` section that a cluster on servers needs. Before 1.34 a Service cannot prefer a pod's own node, so a
     /// lost node's CoreDNS keeps its share of lookups.
-    #[doc(hidden)]
     pub fn budgets_on_servers(version: KubernetesVersion) -> Option<Value> {
         (version.minor < 34).then(|| json!({ "clusterDnsFailures": Self::ORDINARY_SERVICE }))
     }
 
-    #[doc(hidden)]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// The share, from 0 to 1.
-    #[doc(hidden)]
     pub fn share(self) -> f64 {
         f64::from(self.0) / 100.0
     }

@@ -100,7 +100,6 @@ fn check_total(at: &Positions, idle: Memory, limits: Memory, available: Memory) 
 
 impl Memory {
     /// Formats the amount as GiB with one decimal.
-    #[doc(hidden)]
     pub fn rounded(self) -> String {
         format!("{:.1} GiB", self.0 as f64 / f64::from(1 << 30))
     }

@@ -138,7 +138,6 @@ impl Spelling for CheckOrigin {
 serde_as_text!(CheckOrigin, "`node`, `host` or a node's name");
 
 impl LedgerSpec {
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.write.is_empty() && self.list.is_empty()
     }
@@ -158,25 +157,21 @@ impl CheckSpec {
     }
 
     /// `http`, `tcp`, `exec` or `ledger`.
-    #[doc(hidden)]
     pub fn kind(&self) -> &'static str {
         self.kinds().next().unwrap_or_default()
     }
 
     /// Whether each attempt starts a process.
-    #[doc(hidden)]
     pub fn is_command(&self) -> bool {
         self.http.is_none() && self.tcp.is_none()
     }
 
     /// Whether the check's connections start on a node.
-    #[doc(hidden)]
     pub fn needs_node(&self) -> bool {
         self.from != Some(CheckOrigin::Host) && !(self.is_command() && self.forward.is_empty())
     }
 
     /// The time between the starts of two attempts.
-    #[doc(hidden)]
     pub fn interval(&self) -> Duration {
         self.every.map_or(self.default_interval(), |every| every.0)
     }
@@ -194,7 +189,6 @@ impl CheckSpec {
     }
 
     /// The time limit of one attempt.
-    #[doc(hidden)]
     pub fn time_limit(&self) -> Duration {
         let (least, most) = (Duration::from_secs(2), Duration::from_secs(10));
         let default = match self.is_command() {
@@ -206,7 +200,6 @@ impl CheckSpec {
     }
 
     /// How many intervals an attempt may last, which bounds the attempts that run at once.
-    #[doc(hidden)]
     pub fn max_overlap(&self) -> u32 {
         if self.is_command() { 30 } else { 100 }
     }
@@ -269,7 +262,7 @@ impl CheckSpec {
             let known: Vec<_> = forwarded.iter().map(String::as_str).chain(own).collect();
             let starts = words.iter().flat_map(|word| word.split("$(").skip(1));
             let mut names = starts.filter_map(|rest| Some(rest.split_once(')')?.0));
-            if let Some(name) = names.find(|name| !known.contains(name) && self.is_meant(name)) {
+            if let Some(name) = names.find(|name| !known.contains(name) && self.is_variable(name)) {
                 let hint = match known.is_empty() {
                     true => "remove it: no variable is replaced in this command".to_owned(),
                     false => format!("use {}", list(known.into_iter(), "or")),
@@ -282,7 +275,7 @@ impl CheckSpec {
     }
 
     /// Whether the text in `$(…)` is meant as a variable of regent's, and not as a shell's command such as `dbtool`.
-    fn is_meant(&self, name: &str) -> bool {
+    fn is_variable(&self, name: &str) -> bool {
         let mut rests = self
             .forward
             .keys()

@@ -86,7 +86,6 @@ words!(Tuning, "a tuning", "fast" => Self::Fast, "fastest" => Self::Fastest, "ku
 
 /// The timers that decide how soon pods leave a lost node, and how soon a crashed container restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum PodFailover {
     /// `fast`: pods move after about 30 s.
     Fast,
@@ -256,8 +255,7 @@ words!(PodNetwork, "a supported CNI setting", "bridge" => Self::Bridge, "flannel
 
 impl PodNetwork {
     /// Whether the cluster's owner provides the CNI plugin.
-    #[doc(hidden)]
-    pub fn is_users(self) -> bool {
+    pub fn is_provided_by_owner(self) -> bool {
         self == Self::None
     }
 

@@ -169,7 +169,6 @@ impl Diagnostics {
     }
 
     /// Rewrites every hint with `change`.
-    #[doc(hidden)]
     pub fn with_hints(mut self, change: impl Fn(&str) -> String) -> Self {
         for item in &mut self.items {
             item.hint = item.hint.as_deref().map(&change);

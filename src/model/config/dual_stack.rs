@@ -96,7 +96,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let key = pods.map(|_| PODS).or(services.map(|_| SERVICES))?;
     let overlap =
         |(a, b): (Ipv6Range, Ipv6Range)| a.range.contains(&b.range) || b.range.contains(&a.range);
-    let (key, problem, hint) = if !spec.on_machines() || !spec.network.cni.is_users() {
+    let (key, problem, hint) = if !spec.on_machines() || !spec.network.cni.is_provided_by_owner() {
         (
             key,
             "labs and regent's own pod networks are IPv4 only",

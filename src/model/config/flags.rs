@@ -55,7 +55,6 @@ impl ExtraArgs {
     }
 
     /// Returns each component's key, binary name and flags.
-    #[doc(hidden)]
     pub fn components(&self) -> [(&'static str, &'static str, &BTreeMap<String, String>); 5] {
         [
             ("apiServer", "kube-apiserver", &self.api_server),
@@ -273,7 +272,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             Some("regent sets it, unless the file has `podFailover: stock`")
         } else if is_of_key && !spec.encryption.secrets.is_none() {
             Some("`encryption.secrets` sets it")
-        } else if is_of_key && (!spec.on_machines() || !spec.network.cni.is_users()) {
+        } else if is_of_key && (!spec.on_machines() || !spec.network.cni.is_provided_by_owner()) {
             Some(
                 "only an adopted cluster can use its own encryption configuration; use `encryption.secrets`",
             )

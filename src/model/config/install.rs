@@ -16,7 +16,6 @@ impl ClusterSpec {
     }
 
     /// Returns the servers whose host nodes get their names from the record or from the server.
-    #[doc(hidden)]
     pub fn unnamed_hosts(&self) -> BTreeSet<Ipv4Addr> {
         let machines = self.control_plane.machines.iter();
         let machines = machines.chain(&self.workers.machines);

@@ -30,7 +30,9 @@ words!(KubeProxyMode, "a mode of kube-proxy",
 
 /// Refuses a cluster in which nothing would implement Services.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
-    if spec.kubeadm.kube_proxy != Some(KubeProxyMode::None) || spec.network.cni.is_users() {
+    if spec.kubeadm.kube_proxy != Some(KubeProxyMode::None)
+        || spec.network.cni.is_provided_by_owner()
+    {
         return None;
     }
     let error = ValueError::new("without kube-proxy, the CNI plugin must implement Services");

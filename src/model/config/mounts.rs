@@ -84,7 +84,6 @@ impl MountSpec {
 
 impl ClusterSpec {
     /// The driver that `driver: auto` must select because of `mounts`, if there are any.
-    #[doc(hidden)]
     pub fn driver_for_mounts(&self) -> Option<DriverDecision> {
         (!self.mounts.is_empty()).then(|| DriverDecision {
             driver: Driver::Lxc,

@@ -52,7 +52,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         marks.extend(node_room(spec, at));
     }
     // An adopted cluster runs with the sizes that it has.
-    let own_cni = spec.on_machines() && spec.network.cni.is_users();
+    let own_cni = spec.on_machines() && spec.network.cni.is_provided_by_owner();
     let is_sized = !own_cni || spec.control_plane.adopted.is_empty();
     if is_sized && all_valid(&[PODS, WORKERS, "controlPlane.count"]) {
         marks.extend(pod_room(spec, at));
@@ -104,7 +104,7 @@ fn over_servers(
     (path, range): (&str, &Ipv4Net),
     cidr: Option<Ipv4Net>,
 ) -> Option<Mark> {
-    let own_cni = spec.network.cni.is_users();
+    let own_cni = spec.network.cni.is_provided_by_owner();
     let problem = match cidr.filter(|cidr| overlap(cidr, range)) {
         Some(cidr) if !own_cni => return overlapping(at, (path, range), (CIDR, &cidr)),
         Some(cidr) => format!("{path} {range} overlaps {CIDR} {cidr}"),

@@ -46,7 +46,6 @@ pub(super) static REGISTRY: Key = Key::of::<RegistrySpec>();
 
 impl RegistrySpec {
     /// Returns the paths of the files that the entry names.
-    #[doc(hidden)]
     pub fn files_mut(&mut self) -> impl Iterator<Item = &mut Utf8PathBuf> {
         let files = [&mut self.ca, &mut self.password_file, &mut self.auth_file];
         files.into_iter().flatten()

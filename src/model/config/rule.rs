@@ -227,7 +227,7 @@ pub(super) fn timeout() -> Rule<Option<Limit>> {
 }
 
 /// A whole number, quoted or not.
-pub(super) fn whole(allowed: RangeInclusive<u8>) -> Rule<u8> {
+pub(super) fn whole_number(allowed: RangeInclusive<u8>) -> Rule<u8> {
     let schema = number_schema(&allowed, "^(0|[1-9][0-9]*)$");
     Rule::scalar(schema, move |Scalar { text, .. }| {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

@@ -28,7 +28,7 @@ use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
     at_least, cluster_id, cluster_name, cpus, directory, ipv4_range, nested, optional,
-    optional_word, switch, timeout, whole, word,
+    optional_word, switch, timeout, whole_number, word,
 };
 use super::section::{Key, section};
 use super::source::DownloadsSpec;
@@ -187,7 +187,7 @@ section! {
         adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
         /// The number of nodes. With `machines` or `adopted`, it is the number of their entries. An even number
         /// tolerates no more failures than the odd number below it.
-        count "count": u8 = 3, whole(1..=MAX_CONTROL_PLANE), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
+        count "count": u8 = 3, whole_number(1..=MAX_CONTROL_PLANE), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
         /// The control plane endpoint. `loadBalancer` puts a load balancer in front of the API servers. `none` uses the
         /// address of the only control-plane node, like plain `kubeadm init`; with several adopted nodes,
         /// `loadBalancer.address` selects the node. If you remove `none` later, `regent up` adds the load balancer and
@@ -261,14 +261,14 @@ section! {
         adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
         /// The number of workers. The ranges in `network` must have room for them. With `machines` or `adopted`, it is
         /// the number of their entries.
-        count "count": u8 = 2, whole(0..=MAX_WORKERS), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
+        count "count": u8 = 2, whole_number(0..=MAX_WORKERS), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
         /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
         // Enough for the kubelet, containerd, the system pods and a few more.
         memory "memory": Memory = Memory::gib(2), at_least(Memory::mib(512));
         /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 2, cpus(1..=64);
         /// The number of workers that are drained and recreated at the same time during an upgrade or a resize.
-        max_unavailable "maxUnavailable": u8 = 1, whole(1..=MAX_WORKERS);
+        max_unavailable "maxUnavailable": u8 = 1, whole_number(1..=MAX_WORKERS);
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
@@ -299,7 +299,7 @@ section! {
         /// The number of load balancer nodes. With `machines`, it is the number of its entries. A single load balancer
         /// is a single point of failure; with two, failover takes less than a second. You can add or remove the second
         /// one without interrupting clients.
-        count "count": u8 = 1, whole(1..=2), from |spec| counted(spec.machines.len(), spec.count);
+        count "count": u8 = 1, whole_number(1..=2), from |spec| counted(spec.machines.len(), spec.count);
         /// The virtual IP of the control plane endpoint on servers: an unused address in their network. With `endpoint:
         /// none` and several control-plane nodes, the address of one of them. A lab uses the 10th address of
         /// `network.cidr`.
@@ -382,7 +382,7 @@ section! {
         /// Emulates the virtual machines, and runs their clocks this many times slower, so that Kubernetes' and etcd's
         /// timeouts fit an emulated CPU. regent's own timeouts and measurements follow. Two cores carry three
         /// control-plane nodes with 20. It cannot be changed on an existing lab.
-        slowdown "slowdown": u8 = 1, whole(1..=super::slowdown::MAX), omit "super::slowdown::is_real_time";
+        slowdown "slowdown": u8 = 1, whole_number(1..=super::slowdown::MAX), omit "super::slowdown::is_real_time";
         /// The size of each new virtual machine's sparse disk, which is 40GiB by default.
         disk "disk": Option<Memory> = None, super::disk::size(), omit "Option::is_none";
         /// The libvirt daemon. `private` starts one for the lab. `lxc:///system` and `qemu:///system` use the host's
@@ -411,7 +411,7 @@ section! {
         /// The interval between backups. Each control-plane node takes its own, without needing regent.
         every "every": Period = Period::hours(6), word();
         /// The number of backups that each control-plane node keeps.
-        keep "keep": u8 = 14, whole(1..=u8::MAX);
+        keep "keep": u8 = 14, whole_number(1..=u8::MAX);
         /// The backup directory on the control-plane nodes. It is on the node's own disk; a container node cannot see
         /// its server's mounts. Run `regent backup --out FILE` to store a backup elsewhere.
         to "to": Utf8PathBuf = "/var/lib/regent/backups".into(), on_nodes("/var/lib/regent/backups");

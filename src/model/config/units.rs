@@ -38,7 +38,7 @@ impl Memory {
     }
 
     /// Guesses the amount that a wrong or missing unit was meant to give, for a hint.
-    fn meant(amount: Decimal, unit: &str) -> Option<Self> {
+    fn guess_intended(amount: Decimal, unit: &str) -> Option<Self> {
         let shift = match unit.trim().to_ascii_lowercase().as_str() {
             "k" | "kb" | "ki" | "kib" => 10,
             "m" | "mb" | "mi" | "mib" => 20,
@@ -77,7 +77,7 @@ impl FromStr for Memory {
             );
         };
         let misspelt = |message: String| {
-            let hint = Self::meant(amount, unit).map(|meant| format!("write `{meant}`"));
+            let hint = Self::guess_intended(amount, unit).map(|meant| format!("write `{meant}`"));
             ValueError::new(message).hint(hint.unwrap_or_else(|| TOO_LARGE_HINT.to_owned()))
         };
         let suffix = unit.strip_suffix('B').filter(|rest| rest.ends_with('i'));

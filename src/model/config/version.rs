@@ -171,7 +171,6 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
 
 impl KubernetesVersion {
     /// The release that a minor version stands for unless the lock file pins another.
-    #[doc(hidden)]
     pub fn of_minor(minor: u16) -> Self {
         let mut built = Versions::known().built.keys();
         let built = built.rfind(|version| version.minor == minor);
@@ -187,13 +186,11 @@ impl KubernetesVersion {
     }
 
     /// Whether regent runs this version, or tries to because it is newer than regent.
-    #[doc(hidden)]
     pub fn is_supported(self) -> bool {
         self.major == 1 && (OLDEST_MINOR..100).contains(&self.minor)
     }
 
     /// The supported minor versions, for messages: `1.31 to 1.37`.
-    #[doc(hidden)]
     pub fn range() -> String {
         format!("1.{OLDEST_MINOR} to 1.{}", Self::newest_minor())
     }
@@ -204,13 +201,11 @@ impl KubernetesVersion {
     }
 
     /// The version without its patch: `1.35`.
-    #[doc(hidden)]
     pub fn minor_version(self) -> String {
         format!("{}.{}", self.major, self.minor)
     }
 
     /// Whether a valid spelling, such as `v1.35`, leaves the patch release open.
-    #[doc(hidden)]
     pub fn is_minor_version(spelling: &str) -> bool {
         spelling.split('.').count() == 2
     }
@@ -240,13 +235,11 @@ impl KubernetesVersion {
     }
 
     /// Like [`any`](Self::any), and ignores a suffix such as `-rc.1` or a vendor's `+build`.
-    #[doc(hidden)]
     pub fn release(text: &str) -> Option<Self> {
         Self::any(text.split(['-', '+', '_']).next()?)
     }
 
     /// Whether this version is older than every supported one.
-    #[doc(hidden)]
     pub fn is_too_old(self) -> bool {
         self.major == 1 && self.minor < OLDEST_MINOR
     }

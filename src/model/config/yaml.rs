@@ -27,7 +27,6 @@ const NEVER_FOLD: usize = 1 << 20;
 
 /// An error in reading or writing YAML.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The value has no form in YAML, such as a map whose keys are maps.
     #[error("cannot write as YAML")]

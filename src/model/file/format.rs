@@ -36,7 +36,6 @@ pub enum VersionField {
 
 /// A stored format and its history.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Format {
     pub field: VersionField,
     /// The oldest version that can be read.
@@ -47,7 +46,6 @@ pub struct Format {
 
 /// Why a document cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum FormatError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),

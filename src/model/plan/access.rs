@@ -26,7 +26,6 @@ impl AccessPlan {
     }
 
     /// Whether the host has no way into the lab.
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -10,7 +10,6 @@ use crate::config::{AddressRange, ClusterSpec, PodNetwork};
 
 /// A project that regent installs in the cluster. The order is that of installation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Addon {
     Flannel,
     Storage,
@@ -22,7 +21,6 @@ pub enum Addon {
 const ON_EVERY_NODE: [&str; 3] = ["flannel", "flannel-cni-plugin", "busybox"];
 
 impl Addon {
-    #[doc(hidden)]
     pub const ALL: [Self; 4] = [
         Self::Flannel,
         Self::Storage,
@@ -91,7 +89,6 @@ impl AddonsPlan {
 
     /// The directory from which a new node gets its images, given that of its node image. The node imports the add-on
     /// images that are not in it.
-    #[doc(hidden)]
     pub fn containerd_directory<'a>(&'a self, of_image: &'a Utf8Path) -> &'a Utf8Path {
         match &self.preloaded {
             Some([base, preloaded]) if base == of_image => preloaded,
@@ -125,7 +122,6 @@ impl Plan {
     }
 
     /// Lists the images of this regent's add-ons, as not built yet.
-    #[doc(hidden)]
     pub fn reset_addon_images(&mut self) {
         let images = self.addon_references().into_iter().map(|reference| {
             let name = reference.split(['/', ':']).nth(1).unwrap_or(reference);
@@ -141,7 +137,6 @@ impl Plan {
         (self.addons.images, self.addons.preloaded) = (images.collect(), None);
     }
 
-    #[doc(hidden)]
     pub fn has_addon(&self, addon: Addon) -> bool {
         match addon {
             Addon::Flannel => self.network.cni == PodNetwork::Flannel,
@@ -151,20 +146,17 @@ impl Plan {
         }
     }
 
-    #[doc(hidden)]
     pub fn enabled_addons(&self) -> impl Iterator<Item = Addon> {
         Addon::ALL.into_iter().filter(|it| self.has_addon(*it))
     }
 
     /// The names of the images that this regent uses for the plan's add-ons.
-    #[doc(hidden)]
     pub fn addon_references(&self) -> Vec<&'static str> {
         let references = self.enabled_addons().flat_map(Addon::references);
         references.copied().collect()
     }
 
     /// The add-on images that a node needs.
-    #[doc(hidden)]
     pub fn addon_archives(&self, node: &NodePlan) -> impl Iterator<Item = &ImageArchive> {
         let (joins, runs_addons) = (node.joins(), self.runs_addons(node));
         self.addons

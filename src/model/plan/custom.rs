@@ -84,7 +84,6 @@ impl CustomSettings {
     }
 
     /// Whether the cluster is meant to run kube-proxy.
-    #[doc(hidden)]
     pub fn has_kube_proxy(&self) -> bool {
         self.kube_proxy != Some(KubeProxyMode::None)
     }
@@ -95,7 +94,6 @@ impl CustomSettings {
     }
 
     /// Returns the node's path for a path in the component's pod, if an extra volume contains it.
-    #[doc(hidden)]
     pub fn host_path(&self, component: &str, in_pod: &Utf8Path) -> Option<Utf8PathBuf> {
         let volumes = self.volumes_of(component).iter();
         path_on_node(volumes.map(|it| (&*it.host_path, &*it.mount_path)), in_pod)
@@ -109,7 +107,6 @@ impl CustomSettings {
     }
 
     /// Returns the extra files that a node gets.
-    #[doc(hidden)]
     pub fn files_of(&self, node: &NodePlan) -> impl Iterator<Item = &PlannedFile> {
         let joins = node.joins();
         self.files_for(node.role == NodeRole::Worker)

@@ -11,37 +11,23 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 pub use self::kind::ChangeKind;
+use self::kind::ChangeKind::{
+    Backups, CertificateNames, ComponentSettings, Encryption, HostService, Timers, Version,
+};
+use self::kind::Setting;
 use super::{BackupPlan, CustomSettings, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
 use crate::config::{BalancerNodes, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
-/// The key of a [`Change`] of the control plane endpoint.
-pub const ENDPOINT: &str = "controlPlane.endpoint";
-
-/// The key of a [`Change`] of the version of Kubernetes.
+/// The key of the version of Kubernetes.
 pub const KUBERNETES: &str = "kubernetes";
-
-/// The key of a [`Change`] of the encryption provider for Secrets.
-pub const ENCRYPTION: &str = "encryption.secrets";
-
-/// The key of a [`Change`] of the control plane's timers.
-const TUNING: &str = "loadBalancer.tuning";
-
-/// The key of a [`Change`] of the timers for pods.
-const POD_FAILOVER: &str = "podFailover";
-
-// The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
-const IMAGE_CACHE: &str = "imageCache";
-const IMAGE_PINS: &str = "regent.lock";
-const KUBECONFIG: &str = "kubeconfig";
-const PORTS: &str = "ports";
-const EGRESS: &str = "network.egress";
-const MOUNTS: &str = "mounts";
 
 /// One difference between two plans.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 #[display("{key}: {now} → {wanted}")]
 pub struct Change {
+    /// What it concerns.
+    pub kind: ChangeKind,
     /// The key path in `cluster.yaml`, or a description if there is no key.
     pub key: String,
     /// The current value.
@@ -50,6 +36,13 @@ pub struct Change {
     pub wanted: String,
     /// Whether the change can be applied to a running cluster.
     pub reach: Reach,
+}
+
+impl Change {
+    /// Whether `up` applies the change without an action of the planner, so that a dry run must list it separately.
+    pub fn is_applied_without_action(&self) -> bool {
+        self.kind == HostService
+    }
 }
 
 /// Whether a change can be applied to a running cluster.
@@ -106,17 +99,23 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     let mut found = Changes::default();
     let never = Reach::Never;
     found.compare("name", cluster, &wanted.cluster, never);
-    let there = match kubernetes.leads_to(wanted.kubernetes) {
+    let reach = match kubernetes.leads_to(wanted.kubernetes) {
         true => Reach::Up,
         false => never,
     };
-    found.compare(KUBERNETES, kubernetes, &wanted.kubernetes, there);
+    found.compare(
+        Version.at(KUBERNETES),
+        kubernetes,
+        &wanted.kubernetes,
+        reach,
+    );
     // A load balancer cannot be removed once clients use its address.
-    let there = match wanted.endpoint {
+    let reach = match wanted.endpoint {
         Endpoint::LoadBalancer => Reach::Up,
         Endpoint::None => never,
     };
-    found.compare(ENDPOINT, endpoint, &wanted.endpoint, there);
+    let setting = ChangeKind::Endpoint.at("controlPlane.endpoint");
+    found.compare(setting, endpoint, &wanted.endpoint, reach);
     found.role(NodeRole::ControlPlane, nodes, &wanted.nodes);
     // regent cannot change the etcd topology or move etcd's data.
     let (place, other) = (etcd_topology(now), etcd_topology(wanted));
@@ -142,9 +141,14 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     if same && place == other {
         found.role(NodeRole::LoadBalancer, nodes, &wanted.nodes);
     }
-    found.compare(TUNING, tuning, &wanted.tuning, Reach::Up);
+    found.compare(
+        Timers.at("loadBalancer.tuning"),
+        tuning,
+        &wanted.tuning,
+        Reach::Up,
+    );
     let [old, new] = [now, wanted].map(|plan| plan.timers().pod_failover);
-    found.compare(POD_FAILOVER, &old, &new, Reach::Up);
+    found.compare(Timers.at("podFailover"), &old, &new, Reach::Up);
     found.network(
         network,
         &wanted.network,
@@ -153,7 +157,12 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         now.external_balancer(),
     );
     let [old, new] = [extra_sans, &wanted.extra_sans].map(|names| or_none(names.clone()));
-    found.compare("network.extraSans", &old, &new, Reach::Up);
+    found.compare(
+        CertificateNames.at("network.extraSans"),
+        &old,
+        &new,
+        Reach::Up,
+    );
     found.compare("hypervisor.driver", driver, &wanted.driver, never);
     found.compare("hypervisor.slowdown", slowdown, &wanted.slowdown, never);
     found.compare("hypervisor.connect", connect, &wanted.connect, never);
@@ -171,18 +180,33 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         Reach::Up,
     );
     let cipher = now.secrets();
-    let there = match cipher.is_none() {
+    let reach = match cipher.is_none() {
         true => Reach::Up,
         false => never,
     };
-    found.compare(ENCRYPTION, &cipher, &wanted.secrets(), there);
+    found.compare(
+        Encryption.at("encryption.secrets"),
+        &cipher,
+        &wanted.secrets(),
+        reach,
+    );
     for ((key, now), (_, wanted)) in layout.keys().iter().zip(&wanted.layout.keys()) {
-        found.compare(*key, now, wanted, never);
+        found.compare(ComponentSettings.at(*key), now, wanted, never);
     }
     let (old, new) = (layout.repository(), wanted.layout.repository());
-    found.compare("kubeadm.imageRepository", &old, &new, never);
-    let there = reach_of_flags(extra_args, &wanted.extra_args);
-    found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
+    found.compare(
+        ComponentSettings.at("kubeadm.imageRepository"),
+        &old,
+        &new,
+        never,
+    );
+    let reach = reach_of_flags(extra_args, &wanted.extra_args);
+    found.compare(
+        ComponentSettings.at("kubeadm.extraArgs"),
+        extra_args,
+        &wanted.extra_args,
+        reach,
+    );
     found.patches(patches, &wanted.patches);
     found.custom(custom, &wanted.custom);
     found.image_cache(image_cache.as_ref(), wanted.image_cache.as_ref());
@@ -207,25 +231,27 @@ struct Changes(Vec<Change>);
 impl Changes {
     fn compare<T: PartialEq + fmt::Display>(
         &mut self,
-        key: impl Into<String>,
+        setting: impl Into<Setting>,
         now: &T,
         wanted: &T,
         reach: Reach,
     ) {
         if now != wanted {
-            self.add(key, now, wanted, reach);
+            self.add(setting, now, wanted, reach);
         }
     }
 
     fn add(
         &mut self,
-        key: impl Into<String>,
+        setting: impl Into<Setting>,
         now: &impl ToString,
         wanted: &impl ToString,
         reach: Reach,
     ) {
+        let Setting { kind, key } = setting.into();
         self.0.push(Change {
-            key: key.into(),
+            kind,
+            key,
             now: now.to_string(),
             wanted: wanted.to_string(),
             reach,
@@ -268,7 +294,12 @@ impl Changes {
         self.compare("network.serviceSubnet", &old, &new, never);
         self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
         self.compare("network.cni", cni, &wanted.cni, never);
-        self.compare(EGRESS, egress, &wanted.egress, Reach::Up);
+        self.compare(
+            HostService.at("network.egress"),
+            egress,
+            &wanted.egress,
+            Reach::Up,
+        );
         if cidr == &wanted.cidr {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);
         }
@@ -313,18 +344,33 @@ impl Changes {
                 true => Reach::Never,
                 false => Reach::Up,
             };
-            self.add(key, &words.0, &words.1, reach);
+            self.add(ComponentSettings.at(key), &words.0, &words.1, reach);
         }
     }
 
     fn custom(&mut self, now: &CustomSettings, wanted: &CustomSettings) {
         if now.files != wanted.files {
-            self.add("kubeadm.files", &"as applied", &"changed", Reach::Up);
+            self.add(
+                ComponentSettings.at("kubeadm.files"),
+                &"as applied",
+                &"changed",
+                Reach::Up,
+            );
         } else if now.volumes != wanted.volumes {
-            self.add("kubeadm.extraVolumes", &"as applied", &"changed", Reach::Up);
+            self.add(
+                ComponentSettings.at("kubeadm.extraVolumes"),
+                &"as applied",
+                &"changed",
+                Reach::Up,
+            );
         }
         let [old, new] = [now, wanted].map(|it| it.kube_proxy.unwrap_or_default());
-        self.compare("kubeadm.kubeProxy", &old, &new, Reach::Never);
+        self.compare(
+            ComponentSettings.at("kubeadm.kubeProxy"),
+            &old,
+            &new,
+            Reach::Never,
+        );
     }
 
     fn images(&mut self, now: &[ImageArchive], wanted: &[ImageArchive]) {
@@ -359,7 +405,7 @@ impl Changes {
                 format!("every {every} to {recipient}, {keep} in {to}")
             })
         };
-        self.compare("backup", &words(now), &words(wanted), Reach::Up);
+        self.compare(Backups.at("backup"), &words(now), &words(wanted), Reach::Up);
     }
 
     fn manifests(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {

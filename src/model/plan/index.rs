@@ -14,7 +14,6 @@ pub struct IndexedPlan<'a> {
 }
 
 impl Plan {
-    #[doc(hidden)]
     pub fn indexed(&self) -> IndexedPlan<'_> {
         let nodes = self.nodes.iter().rev();
         IndexedPlan {

@@ -71,19 +71,16 @@ impl NodeKind {
 
 impl NodePlan {
     /// The node's kind.
-    #[doc(hidden)]
     pub fn kind(&self) -> NodeKind {
         NodeKind::of(self.machine.is_some(), self.adopted, self.install)
     }
 
     /// Whether the node gets a new version or new settings while it stays, and not by being recreated.
-    #[doc(hidden)]
     pub fn changes_in_place(&self) -> bool {
         self.in_place || self.kind().is_host()
     }
 
     /// Returns the short name of a host node or its twin, such as `m1`, if its own name differs. Commands accept both.
-    #[doc(hidden)]
     pub fn alias(&self) -> Option<NodeName> {
         let short = self.role.node_name(self.number);
         (self.number > 0 && short != self.name).then_some(short)
@@ -92,7 +89,6 @@ impl NodePlan {
 
 impl NodeRole {
     /// Returns the name of this role's node with a number, such as `m1`.
-    #[doc(hidden)]
     pub fn node_name(self, number: u8) -> NodeName {
         let prefix = match self {
             Self::LoadBalancer => "lb",
@@ -111,7 +107,6 @@ impl NodeRole {
     }
 
     /// Returns the role and number for which [`node_name`](Self::node_name) gives this name.
-    #[doc(hidden)]
     pub fn of_short_name(name: &NodeName) -> Option<(Self, u8)> {
         let digits = name.as_str().trim_start_matches(char::is_alphabetic);
         let number = digits.parse().ok()?;
@@ -128,14 +123,12 @@ impl NodeRole {
 
 impl Plan {
     /// Whether nodes are upgraded in place. One strategy holds for all, because the control plane must come first.
-    #[doc(hidden)]
     pub fn upgrades_in_place(&self) -> bool {
         self.upgrade == UpgradeStrategy::InPlace
             || self.nodes.iter().any(NodePlan::changes_in_place)
     }
 
     /// Returns the nodes that are servers themselves: those that regent installed, and adopted ones.
-    #[doc(hidden)]
     pub fn hosts(&self) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(|node| node.kind().is_host())
     }

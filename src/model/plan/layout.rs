@@ -7,7 +7,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use super::{NetworkPlan, NodePlan, Plan, Read, is_kubeadms};
+use super::{NetworkPlan, NodePlan, Plan, Read, is_kubeadm_credential};
 use crate::config::layout::{API_PORT, CERTIFICATES_DIR, ETCD_DATA_DIR};
 use crate::config::{KubeadmSpec, both_families};
 
@@ -44,7 +44,6 @@ impl Layout {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -65,7 +64,6 @@ impl Layout {
     }
 
     /// The port and directories, each with its key in `cluster.yaml`.
-    #[doc(hidden)]
     pub fn keys(&self) -> [(&'static str, String); 3] {
         [
             ("kubeadm.bindPort", self.api_port.to_string()),
@@ -75,7 +73,6 @@ impl Layout {
     }
 
     /// The repository of the control plane's images.
-    #[doc(hidden)]
     pub fn repository(&self) -> &str {
         self.image_repository
             .as_deref()
@@ -83,7 +80,6 @@ impl Layout {
     }
 
     /// The variables that every command on a node gets, as `NAME=VALUE` separated by spaces.
-    #[doc(hidden)]
     pub fn environment(&self) -> String {
         format!(
             "REGENT_PKI={} REGENT_ETCD_DATA={} REGENT_API_PORT={}",
@@ -92,25 +88,21 @@ impl Layout {
     }
 
     /// The path of a file in the certificate directory, such as `etcd/ca.crt`.
-    #[doc(hidden)]
     pub fn pki(&self, file: &str) -> String {
         format!("{}/{file}", self.certificates_dir)
     }
 
     /// The path of the cluster's CA certificate, which also identifies the cluster.
-    #[doc(hidden)]
     pub fn ca(&self) -> String {
         self.pki("ca.crt")
     }
 
     /// The path of regent's encryption configuration for Secrets.
-    #[doc(hidden)]
     pub fn secrets_key(&self) -> String {
         self.pki("secrets.key")
     }
 
     /// The CA certificate, client certificate and key with which an API server connects to etcd.
-    #[doc(hidden)]
     pub fn etcd_client_files(&self) -> [String; 3] {
         [
             "etcd/ca.crt",
@@ -121,7 +113,6 @@ impl Layout {
     }
 
     /// The path of a file that kubeadm by default has at `name`, relative to `/etc/kubernetes`.
-    #[doc(hidden)]
     pub fn kubeadm_file(&self, name: &str) -> String {
         match name.strip_prefix("pki/") {
             Some(file) => self.pki(file),
@@ -130,28 +121,24 @@ impl Layout {
     }
 
     /// The inverse of [`kubeadm_file`](Self::kubeadm_file) for a path in the certificate directory: `pki/…`.
-    #[doc(hidden)]
     pub fn pki_name(&self, path: &Utf8Path) -> Option<String> {
         let file = path.strip_prefix(&self.certificates_dir).ok()?;
         Some(format!("pki/{file}"))
     }
 
-    /// Like [`is_kubeadms`], with this certificate directory.
-    #[doc(hidden)]
-    pub fn is_kubeadms(&self, file: &Utf8Path) -> bool {
-        file.starts_with(&self.certificates_dir) || is_kubeadms(file)
+    /// Like [`is_kubeadm_credential`], with this certificate directory.
+    pub fn is_kubeadm_credential(&self, file: &Utf8Path) -> bool {
+        file.starts_with(&self.certificates_dir) || is_kubeadm_credential(file)
     }
 
     /// Like [`Read::by`], without this certificate directory, which kubeadm mounts itself.
-    #[doc(hidden)]
     pub fn read_by(&self, flags: &BTreeMap<String, String>) -> BTreeSet<Read> {
         let mut flags = flags.clone();
-        flags.retain(|_, value| !self.is_kubeadms(Utf8Path::new(value)));
+        flags.retain(|_, value| !self.is_kubeadm_credential(Utf8Path::new(value)));
         Read::by(&flags)
     }
 
     /// Replaces kubeadm's default directories in a message for the user.
-    #[doc(hidden)]
     pub fn in_message(&self, text: &str) -> String {
         let own = [
             (CERTIFICATES_DIR, self.certificates_dir.as_str()),
@@ -166,13 +153,11 @@ impl Layout {
 
 impl NetworkPlan {
     /// kubeadm's `podSubnet`, with both families of a dual-stack cluster.
-    #[doc(hidden)]
     pub fn pod_ranges(&self) -> String {
         both_families(self.pod_subnet, self.pod_subnet_v6)
     }
 
     /// kubeadm's `serviceSubnet`, with both families of a dual-stack cluster.
-    #[doc(hidden)]
     pub fn service_ranges(&self) -> String {
         both_families(self.service_subnet, self.service_subnet_v6)
     }
@@ -185,14 +170,12 @@ impl NetworkPlan {
 
 impl Plan {
     /// The address of a node's own API server, or of a load balancer node's listener.
-    #[doc(hidden)]
     pub fn api_server(&self, node: &NodePlan) -> SocketAddrV4 {
         SocketAddrV4::new(node.address, self.layout.api_port)
     }
 
     /// The pod range, if it identifies the routes and traffic of pods. It does not if it overlaps the nodes' network,
     /// and then nothing may be routed, masqueraded or removed by it.
-    #[doc(hidden)]
     pub fn removable_pod_range(&self) -> Option<Ipv4Net> {
         (!self.pod_range_overlaps_nodes()).then_some(self.network.pod_subnet)
     }
@@ -206,7 +189,6 @@ impl Plan {
     }
 
     /// The nodes' network, unless no node is in it: servers need no `network.cidr`, and the plan then has a lab's.
-    #[doc(hidden)]
     pub fn node_network(&self) -> Option<Ipv4Net> {
         let mut nodes = self.nodes.iter();
         Some(self.network.cidr).filter(|cidr| nodes.any(|node| cidr.contains(&node.address)))

@@ -9,7 +9,6 @@ const KUBELET: u16 = 10250;
 
 impl Plan {
     /// Returns the TCP ports on which `from` must reach `to`.
-    #[doc(hidden)]
     pub fn ports_between(&self, from: &NodePlan, to: &NodePlan) -> Vec<u16> {
         let own = |port| match port {
             API_PORT => self.layout.api_port,

@@ -32,7 +32,7 @@ pub struct Read {
 impl Read {
     /// Returns the paths in `/etc/kubernetes` that these flags name and that kubeadm does not mount.
     pub fn by(flags: &BTreeMap<String, String>) -> BTreeSet<Self> {
-        let read = flags.iter().filter(|(flag, _)| !is_written(flag));
+        let read = flags.iter().filter(|(flag, _)| !is_output_flag(flag));
         read.filter_map(|(_, value)| Self::of(value.as_ref()))
             .collect()
     }
@@ -40,7 +40,7 @@ impl Read {
     fn of(file: &Utf8Path) -> Option<Self> {
         let below = file.strip_prefix(KUBERNETES).ok()?;
         let first = below.iter().next()?;
-        if is_kubeadms(file) || !is_plain(below) {
+        if is_kubeadm_credential(file) || !has_only_normal_components(below) {
             return None;
         }
         // The manifests directory is specific to each node.
@@ -54,18 +54,18 @@ impl Read {
 }
 
 /// Whether a flag names an output path.
-pub fn is_written(flag: &str) -> bool {
+pub fn is_output_flag(flag: &str) -> bool {
     flag.ends_with("-dir") || flag.ends_with("log-path")
 }
 
 /// Whether a file is one of kubeadm's certificates or kubeconfigs, which differ on each node.
-pub fn is_kubeadms(file: &Utf8Path) -> bool {
+pub fn is_kubeadm_credential(file: &Utf8Path) -> bool {
     let below = file.strip_prefix(KUBERNETES);
     below.is_ok_and(|below| KUBEADM_ENTRIES.iter().any(|own| below.starts_with(own)))
 }
 
 /// Whether a path cannot escape its starting directory.
-pub fn is_plain(path: &Utf8Path) -> bool {
+pub fn has_only_normal_components(path: &Utf8Path) -> bool {
     let mut parts = path.components();
     parts.all(|part| matches!(part, Utf8Component::Normal(_)))
 }
@@ -74,12 +74,8 @@ impl Plan {
     /// Whether the cluster may have been adopted. It then has settings that `cluster.yaml` lacks, and pulls images from
     /// its own registries.
     pub fn may_be_adopted(&self) -> bool {
-        self.nodes.iter().any(|node| node.machine.is_some()) && self.network.cni.is_users()
-    }
-
-    /// The released name of [`may_be_adopted`](Self::may_be_adopted).
-    pub fn may_be_somebodys(&self) -> bool {
-        self.may_be_adopted()
+        self.nodes.iter().any(|node| node.machine.is_some())
+            && self.network.cni.is_provided_by_owner()
     }
 }
 

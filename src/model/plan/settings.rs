@@ -13,7 +13,6 @@ const DIGITS: usize = 16;
 /// The part of a plan from which a node's static pods and kubelet settings follow, and that can change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[doc(hidden)]
 pub struct ComponentSettings {
     pub extra_args: ExtraArgs,
     pub patches: Vec<(String, String)>,
@@ -36,7 +35,6 @@ impl ComponentSettings {
 
 impl Plan {
     /// Returns the settings that this plan gives a node.
-    #[doc(hidden)]
     pub fn component_settings(&self, node: &NodePlan) -> ComponentSettings {
         ComponentSettings {
             extra_args: self.extra_args.clone(),
@@ -48,7 +46,6 @@ impl Plan {
     }
 
     /// Returns this plan with other settings, to render kubeadm's configuration from it.
-    #[doc(hidden)]
     pub fn with_component_settings(&self, settings: &ComponentSettings) -> Self {
         let timers = settings.timers.unwrap_or(self.timers());
         let mut plan = Self {

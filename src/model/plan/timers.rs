@@ -33,7 +33,6 @@ const LEADER_ELECTION: [(&str, &str); 3] = [
 /// A cluster's choice of timers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[doc(hidden)]
 pub struct Timers {
     pub tuning: Tuning,
     pub pod_failover: PodFailover,
@@ -56,7 +55,6 @@ impl Timers {
 
 /// The time after which etcd's members replace a silent leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct ElectionTimeout {
     pub ms: u64,
 }
@@ -93,7 +91,6 @@ impl ElectionTimeout {
 
 impl Plan {
     /// Returns the plan's timers.
-    #[doc(hidden)]
     pub fn timers(&self) -> Timers {
         // A stored plan may lack it. Its cluster then got the timers that go with its tuning.
         let of_tuning = match self.tuning {
@@ -107,7 +104,6 @@ impl Plan {
     }
 
     /// Whether some node of this plan needs other component settings than it has with the timers of `now`.
-    #[doc(hidden)]
     pub fn changes_timers_of(&self, now: &Self) -> bool {
         let differ = |node| now.timers().differ_on(self.timers(), node);
         self.nodes.iter().any(differ)
@@ -119,7 +115,6 @@ impl Plan {
     }
 
     /// Returns etcd's election timeout: the user's, else one that suits the user's heartbeat, else the tuning's.
-    #[doc(hidden)]
     pub fn election_timeout(&self) -> ElectionTimeout {
         let ms = |flag| self.extra_args.etcd.get(flag)?.parse::<u64>().ok();
         match (ms(ELECTION_FLAG), ms(HEARTBEAT_FLAG)) {

@@ -169,7 +169,6 @@ pub struct BackupPlan {
 impl Plan {
     /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has
     /// them, without `up`.
-    #[doc(hidden)]
     pub fn take_command_options(&mut self, file: &Self) {
         self.caches.clone_from(&file.caches);
         self.drain_timeout = file.drain_timeout;
@@ -179,26 +178,22 @@ impl Plan {
     }
 
     /// Whether only regent can have given a node this name. Some owners also call their servers `m1` or `w1`.
-    #[doc(hidden)]
     pub fn has_generated(&self, name: &NodeName) -> bool {
-        name.is_regents() && !self.adopted().any(|node| node.name.is_regents())
+        name.is_generated() && !self.adopted().any(|node| node.name.is_generated())
     }
 
     /// Whether the nodes' clocks run slower than the host's.
-    #[doc(hidden)]
     pub fn is_slowed(&self) -> bool {
         self.slowdown > 1
     }
 
     /// The size of a new virtual machine's disk.
-    #[doc(hidden)]
     pub fn disk_size(&self) -> Memory {
         self.disk_mib
             .map_or(crate::config::disk::DEFAULT, Memory::mib)
     }
 
     /// The lifetime of a bootstrap token: 30 minutes of the nodes' time. It expires by the date, which is never slowed.
-    #[doc(hidden)]
     pub fn token_minutes(&self) -> u32 {
         30 * u32::from(self.slowdown)
     }

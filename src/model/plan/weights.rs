@@ -8,7 +8,6 @@ const MAX_WEIGHT: usize = 100;
 impl Plan {
     /// A node's CPU weight, as a multiple of a worker's. Control-plane nodes, etcd nodes and load balancers each weigh
     /// about as much as all workers together. In the default cluster, with two workers, all nodes weigh the same.
-    #[doc(hidden)]
     pub fn cpu_weight(&self, node: &NodePlan) -> usize {
         match node.role {
             NodeRole::Worker => 1,

@@ -9,13 +9,13 @@ use regent_model::name::ClusterName;
 use regent_reconcile::{self as reconcile, ReconcileProgress};
 
 use super::{Adopted, INTERRUPTED, conclude};
-use crate::ops::{self, CommandError, LockMode, Session};
+use crate::{CommandError, LockMode, Session};
 
 /// Whether the lab at `paths` belongs to this cluster, and has no container nodes. Those run only regent's images, so
 /// kubeadm cannot have changed their version.
 pub(super) fn is_known(paths: &LabPaths, record: &Record, cluster: &Cluster) -> bool {
     let mut nodes = record.nodes().filter(|node| node.joins());
-    let trusted = kubernetes::trusted(&paths.kubeconfig());
+    let trusted = kubernetes::trusted_ca(&paths.kubeconfig());
     cluster.has_authority(trusted.as_deref()) && nodes.all(|node| node.kind().is_host())
 }
 
@@ -37,7 +37,7 @@ pub(super) fn run(
     }
     let (file, events) = (&session.file, &session.events);
     let written = session.plan()?.kubernetes;
-    let opened = ops::open(&paths, LockMode::Change)?;
+    let opened = crate::open(&paths, LockMode::Change)?;
     // The file comes first: with an older version than the record, it would ask for a downgrade.
     if written < version {
         let write = || {

@@ -7,15 +7,15 @@ use regent_verify::availability::ClusterFinding;
 /// Adds a finding for each check. If there is one on its subject already, the worse of the two stays.
 pub(super) fn add(findings: &mut Vec<ClusterFinding>, checks: Vec<Check>, is_managed: bool) {
     for check in checks {
-        let state = match &check.missing {
+        let state = match &check.problem {
             None => fine("healthy"),
             Some(problem) => missing(problem, remedy(&check, is_managed)),
         };
         let mut existing = findings.iter_mut().map(|it| &mut it.finding);
-        match existing.find(|it| it.subject == check.name) {
+        match existing.find(|it| it.subject == check.kind.name()) {
             Some(same) if check.ok() || matches!(same.state, State::Missing { .. }) => {}
             Some(same) => same.state = state,
-            None => findings.push(finding(check.name, state).into()),
+            None => findings.push(finding(check.kind.name(), state).into()),
         }
     }
     // The list of predictions can be long, so it comes last.
@@ -23,15 +23,15 @@ pub(super) fn add(findings: &mut Vec<ClusterFinding>, checks: Vec<Check>, is_man
 }
 
 fn remedy(check: &Check, is_managed: bool) -> &'static str {
-    match is_managed {
-        _ if check.is(CheckKind::PodNetwork) => {
+    match (check.kind, is_managed) {
+        (CheckKind::PodNetwork, _) => {
             "allow the CNI plugin's traffic between these nodes, such as UDP port 8472 for Flannel"
         }
-        true => "run `regent up --dry-run` to see the repair steps",
-        false if check.is(CheckKind::Kubelets) => {
+        (_, true) => "run `regent up --dry-run` to see the repair steps",
+        (CheckKind::Kubelets, false) => {
             "check port 10250, `kubectl get csr`, and the ClusterRoleBinding kubeadm:apiserver-kubelet-client"
         }
-        false => "upgrade the control plane with `kubeadm upgrade`",
+        (_, false) => "upgrade the control plane with `kubeadm upgrade`",
     }
 }
 
@@ -46,14 +46,11 @@ mod tests {
             finding("etcd", fine("3 members")).into(),
         ];
         let checks = [
-            ("versions", Some("skew")),
-            ("etcd", None),
-            ("kubelets", None),
+            (CheckKind::Versions, Some("skew")),
+            (CheckKind::Etcd, None),
+            (CheckKind::Kubelets, None),
         ];
-        let checks = checks.map(|(name, problem)| Check {
-            name,
-            missing: problem.map(str::to_owned),
-        });
+        let checks = checks.map(|(kind, problem)| kind.result(problem.map(str::to_owned)));
         add(&mut findings, checks.into(), true);
         let states = Vec::from_iter(findings.into_iter().map(|it| it.finding.state));
         assert!(matches!(&states[0], State::Missing { what, .. } if what == "skew"));

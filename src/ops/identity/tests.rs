@@ -5,7 +5,7 @@ use regent_testing::{TempDir, assert_contains, write_file};
 
 use super::Mismatch::{AnotherFile, NoCommonServer, OtherRoute};
 use super::*;
-use crate::ops::{Frontend, LockMode};
+use crate::{Frontend, LockMode};
 
 const LAB: &str = "apiVersion: regent/v1\nname: demo\n";
 const EDIT: &str = "drainTimeout: 9s\n";

@@ -9,15 +9,15 @@ use regent_model::config::{SshSpec, yaml};
 use regent_model::file;
 
 use super::{NOTHING_WRITTEN, Servers};
-use crate::ops::{CommandError, Session, newest_patch};
+use crate::{CommandError, Session, newest_patch};
 
 /// The files to convert, and the options that complete an inventory.
 #[derive(Debug)]
-pub(crate) struct Inputs {
-    pub(crate) files: Vec<Utf8PathBuf>,
-    pub(crate) endpoint: Option<Ipv4Addr>,
-    pub(crate) interface: Option<String>,
-    pub(crate) ssh: SshSpec,
+pub struct Inputs {
+    pub files: Vec<Utf8PathBuf>,
+    pub endpoint: Option<Ipv4Addr>,
+    pub interface: Option<String>,
+    pub ssh: SshSpec,
 }
 
 /// Returns the file's text, and the settings that it lacks. It describes `servers`, an inventory's servers, or a lab.

@@ -9,7 +9,7 @@ use regent_infra::lab::{LabPaths, Snapshot, root_registration};
 use regent_model::config::{self, Machine};
 use regent_model::name::{ClusterName, LabId};
 
-use crate::ops::Session;
+use crate::Session;
 
 /// Returns the text of a new file with a free name, and with an `id` unless its servers identify it.
 pub(super) fn make_unique(session: &Session, text: &str) -> io::Result<String> {

@@ -10,11 +10,11 @@ use regent_model::program;
 use regent_reconcile::{self as reconcile, Action, Preview, ReconcileProgress, Refusal};
 
 use super::{current, remember};
-use crate::ops::{self, CommandError, LockMode, Session, on_own_thread, pinned_clients};
+use crate::{CommandError, LockMode, Session, on_own_thread, pinned_clients};
 
 /// How `up` continues.
 #[derive(Debug)]
-pub(in crate::ops) enum Screened {
+pub(crate) enum Screened {
     Proceed,
     /// The cluster already matches the file, which is now recorded.
     Unchanged,
@@ -23,7 +23,7 @@ pub(in crate::ops) enum Screened {
 
 /// Checks an `up` on an adopted cluster before anything is downloaded or changed. Before a new endpoint is set up, also
 /// warns of the workloads that will not follow it.
-pub(in crate::ops) fn screen_up(
+pub(crate) fn screen_up(
     session: &Session,
     paths: &LabPaths,
     wanted: &Plan,
@@ -36,7 +36,7 @@ pub(in crate::ops) fn screen_up(
     let Some(now) = &record.plan else {
         return Ok(Screened::Proceed);
     };
-    let moves = now.endpoint != wanted.endpoint && wanted.network.cni.is_users();
+    let moves = now.endpoint != wanted.endpoint && wanted.network.cni.is_provided_by_owner();
     if !record.is_adopted() && !moves {
         return Ok(Screened::Proceed);
     }
@@ -84,7 +84,7 @@ pub(in crate::ops) fn screen_up(
     };
     on_own_thread(|| {
         // `up` itself starts a stopped lab, and reports a busy one.
-        let Ok(opened) = ops::open(paths, mode) else {
+        let Ok(opened) = crate::open(paths, mode) else {
             return Ok(Screened::Proceed);
         };
         session.on_known_nodes(opened, wanted, overrides, screen)?
@@ -92,7 +92,7 @@ pub(in crate::ops) fn screen_up(
 }
 
 /// The refusals of the steps in the preview of a cluster that has just been adopted.
-pub(in crate::ops) fn refusals_of(preview: &Preview, limits: &[Limit]) -> Vec<Refusal> {
+pub(crate) fn refusals_of(preview: &Preview, limits: &[Limit]) -> Vec<Refusal> {
     refusals(limits, &of_preview(preview), &Lifted::default())
 }
 
@@ -105,10 +105,10 @@ fn needs_only_recording(record: &Record, now: &Plan, wanted: &Plan) -> bool {
     has_kubectl
         && wanted.nodes.iter().all(|node| node.adopted)
         && record.operation.is_none()
-        && record.to_bear.is_empty()
+        && record.labels_and_taints.is_empty()
         && changes
             .iter()
-            .all(|change| change.kind() == ChangeKind::Backups)
+            .all(|change| change.kind == ChangeKind::Backups)
 }
 
 /// The limits that do not apply to one `up`.
@@ -175,7 +175,7 @@ fn of_change(now: &Plan, wanted: &Plan) -> BTreeSet<Operation> {
     let reconfigures = wanted.changes_timers_of(now)
         || difference(now, wanted)
             .iter()
-            .any(|it| settings.contains(&it.kind()));
+            .any(|it| settings.contains(&it.kind));
     let is_new = |archive: &ImageArchive| now.images.iter().all(|it| it.sha256 != archive.sha256);
     let others = [
         (Operation::Upgrade, now.kubernetes != wanted.kubernetes),

@@ -12,7 +12,7 @@ use regent_store::{at, remove};
 use serde_json::Value;
 
 use super::LoadError;
-use crate::ops::referenced_files::{inspect_image_archive, qualified_image_name};
+use crate::referenced_files::{inspect_image_archive, qualified_image_name};
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 

@@ -7,7 +7,7 @@ use regent_store::oci::OciError;
 
 /// Why images could not be loaded. `from` names an archive, or an engine's image.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
+pub enum LoadError {
     #[error("cannot read {from}")]
     Read { from: String, source: io::Error },
     #[error("cannot load {from}: {why}")]

@@ -13,13 +13,13 @@ use regent_store::{at, remove};
 
 use super::engine::Engine;
 use super::{LoadError, archive};
-use crate::ops::referenced_files::qualified_image_name;
+use crate::referenced_files::qualified_image_name;
 
 const STANDARD_INPUT: &str = "standard input";
 
 /// A place to take a named image from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     Docker,
     Podman,
     Registry,

@@ -6,7 +6,7 @@ use regent_model::fixture::planned;
 use regent_testing::{TempDir, assert_contains};
 
 use super::*;
-use crate::ops::fixture::tar_of;
+use crate::fixture::tar_of;
 
 /// An archive as `docker save` writes it.
 fn saved(names: &[&str]) -> Vec<u8> {
@@ -146,7 +146,7 @@ fn up_keeps_loaded_images_and_drops_those_removed_from_the_file() {
 
     let mut wanted = from_file;
     for _ in 0..2 {
-        carry_over(&paths, &mut wanted);
+        add_loaded_images(&paths, &mut wanted);
         assert_eq!(wanted.images, std::slice::from_ref(&archive));
     }
 }

@@ -18,7 +18,7 @@ const MAX_INDEX: u64 = 1 << 20;
 
 /// Why no pod could use an archive.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::ops) enum ArchiveError {
+pub(crate) enum ArchiveError {
     #[error("not a complete tar archive; if it is compressed, unpack it with `gunzip`")]
     NotTar,
     #[error(
@@ -89,7 +89,7 @@ pub(super) fn read(
 }
 
 /// Returns the archive's hash and image names, or the reason why it is unusable.
-pub(in crate::ops) fn inspect(
+pub(crate) fn inspect(
     path: &Utf8Path,
 ) -> io::Result<Result<(Sha256, BTreeSet<String>), ArchiveError>> {
     let sha256 = Sha256::of_all(open(path)?)?;
@@ -198,7 +198,7 @@ fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
 }
 
 /// Qualifies an image name as the kubelet does: `app` becomes `docker.io/library/app:latest`.
-pub(in crate::ops) fn full(name: &str) -> String {
+pub(crate) fn full(name: &str) -> String {
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
         _ => ("docker.io", name),
@@ -219,7 +219,7 @@ mod tests {
     use regent_testing::{TempDir, assert_fails};
 
     use super::*;
-    use crate::ops::fixture::tar_of;
+    use crate::fixture::tar_of;
 
     fn names(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let root = TempDir::new();

@@ -58,7 +58,6 @@ impl fmt::Display for ValidationError {
 
 /// An unreadable or invalid referenced file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReferencedFileError {
     /// The path in a key cannot be read.
     #[error("cannot read {path}")]

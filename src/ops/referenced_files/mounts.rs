@@ -4,12 +4,12 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::MountSpec;
 
 /// The hint for a failed [`check`]. A directory that regent created under sudo would belong to root.
-pub(in crate::ops) const HINT: &str =
+pub(crate) const HINT: &str =
     "host paths are relative to this file; regent does not create them, so that they belong to you";
 
 /// Makes the host paths of the `cluster.yaml` at `file` absolute: other commands read them from the record, in any
 /// directory. Symbolic links are resolved, so that every path to the file gives the same plan.
-pub(in crate::ops) fn resolve(mounts: &mut [MountSpec], file: &Utf8Path) {
+pub(crate) fn resolve(mounts: &mut [MountSpec], file: &Utf8Path) {
     for mount in mounts {
         let path = file.with_file_name("").join(&mount.host_path);
         // Without a trailing slash.
@@ -21,7 +21,7 @@ pub(in crate::ops) fn resolve(mounts: &mut [MountSpec], file: &Utf8Path) {
 }
 
 /// Describes the first host path that is not a directory.
-pub(in crate::ops) fn check(mounts: &[MountSpec]) -> Result<(), String> {
+pub(crate) fn check(mounts: &[MountSpec]) -> Result<(), String> {
     mounts.iter().try_for_each(|mount| {
         let path = &mount.host_path;
         match path.metadata() {
@@ -39,7 +39,7 @@ mod tests {
     use regent_model::config::{Driver, DriverDecision, Machine};
     use regent_testing::TempDir;
 
-    use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
+    use crate::cluster_file::{ClusterFile, ClusterFileError};
 
     #[test]
     fn a_mount_needs_an_existing_directory_and_selects_containers() {

@@ -5,16 +5,16 @@ use regent_model::plan::Plan;
 use regent_verify::Checks;
 
 use super::Session;
-use crate::ops::CommandError;
-use crate::ops::cluster_file::{self, ClusterFileError};
-use crate::ops::twin::TWIN_VARIABLE;
+use crate::CommandError;
+use crate::cluster_file::{self, ClusterFileError};
+use crate::twin::TWIN_VARIABLE;
 
 const HINT: &str = "paths are relative to this file; no fault was injected";
 
 impl Session<'_> {
     /// The checks that `cluster.yaml` had at the first call, so that a command under load cannot change them by editing
     /// the file. Errors elsewhere in the file are ignored, unless they could hide a check or a budget.
-    pub(crate) fn checks(&self) -> Result<Checks, CommandError> {
+    pub fn checks(&self) -> Result<Checks, CommandError> {
         let checks = match self.checks.get() {
             Some(checks) => checks,
             None => {

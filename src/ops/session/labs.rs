@@ -11,12 +11,12 @@ use regent_store::image::{self, MachineImage, NodeImage};
 
 use super::sources::BUILD_INTERRUPTED;
 use super::{Naming, Session};
-use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{self, CommandError, LockMode, Opened, ownership};
+use crate::cluster_file::ClusterFile;
+use crate::{CommandError, LockMode, Opened, ownership};
 
 impl Session<'_> {
     /// The paths of a cluster's lab.
-    pub(crate) fn paths(&self, cluster: &ClusterName) -> LabPaths {
+    pub fn paths(&self, cluster: &ClusterName) -> LabPaths {
         LabPaths::new(&self.state, cluster)
     }
 
@@ -31,7 +31,7 @@ impl Session<'_> {
     }
 
     /// Opens the running lab that the file names, and warns if the file differs from it.
-    pub(crate) fn open(&self, mode: LockMode) -> Result<Opened, CommandError> {
+    pub fn open(&self, mode: LockMode) -> Result<Opened, CommandError> {
         let (opened, differs) = self.open_quietly(mode)?;
         if let Some(differs) = differs {
             self.advise(differs);
@@ -49,7 +49,7 @@ impl Session<'_> {
             // `changes: refused` may be the reason why there is no lab.
             self.cluster_name(LockMode::Change)?;
         }
-        let mut opened = ops::open(&paths, mode).map_err(|error| match other_labs(&paths) {
+        let mut opened = crate::open(&paths, mode).map_err(|error| match other_labs(&paths) {
             Some(others) => CommandError::UnknownLab {
                 error: Box::new(error),
                 others,
@@ -166,7 +166,7 @@ fn existing_driver(driver: Driver) -> DriverDecision {
 }
 
 /// If the lab at `paths` does not exist, a sentence that names the labs that do. The name may be misspelt or changed.
-pub(in crate::ops) fn other_labs(paths: &LabPaths) -> Option<String> {
+pub(crate) fn other_labs(paths: &LabPaths) -> Option<String> {
     let of_root = || ownership::root_has_labs().filter(|_| !paths.root().exists());
     own_other_labs(paths).or_else(of_root)
 }

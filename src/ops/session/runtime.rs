@@ -14,11 +14,11 @@ use regent_model::plan::Plan;
 use tokio::runtime::Runtime;
 
 use super::Session;
-use crate::ops::{CommandError, LockMode, NOTHING_CHANGED, Opened};
+use crate::{CommandError, LockMode, NOTHING_CHANGED, Opened};
 
 impl Session<'_> {
     /// Runs `work` on its own thread and waits for it. After an interrupt the thread runs on until the process exits.
-    pub(crate) fn blocking<T: Send + 'static>(
+    pub fn blocking<T: Send + 'static>(
         &self,
         left: &str,
         work: impl FnOnce() -> T + Send + 'static,
@@ -33,11 +33,7 @@ impl Session<'_> {
     }
 
     /// Runs `future` on a single-threaded runtime until it ends or is interrupted.
-    pub(crate) fn wait<T>(
-        &self,
-        left: &str,
-        future: impl Future<Output = T>,
-    ) -> Result<T, CommandError> {
+    pub fn wait<T>(&self, left: &str, future: impl Future<Output = T>) -> Result<T, CommandError> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         block_on(
             runtime.enable_all().build()?,
@@ -46,7 +42,7 @@ impl Session<'_> {
     }
 
     /// Awaits `future`, and drops it at an interrupt.
-    pub(crate) async fn or_interrupt<T>(
+    pub async fn or_interrupt<T>(
         &self,
         left: &str,
         future: impl Future<Output = T>,

@@ -12,16 +12,16 @@ use regent_model::plan::Plan;
 use regent_model::plan::derive::{self, ServerConflict, Servers};
 
 use super::Session;
-use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{CommandError, NOTHING_CHANGED, resolve_node};
+use crate::cluster_file::ClusterFile;
+use crate::{CommandError, NOTHING_CHANGED, resolve_node};
 
 /// How a command finds the names of nodes on servers.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Naming<'a> {
+pub struct Naming<'a> {
     /// Whether to ask new servers for their host names. Otherwise their nodes have short names such as `m1`.
-    pub(crate) ask: bool,
+    pub ask: bool,
     /// The nodes whose servers are permanently lost, as the user named them.
-    pub(crate) lost: &'a [NodeName],
+    pub lost: &'a [NodeName],
 }
 
 impl Session<'_> {

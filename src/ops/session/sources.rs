@@ -10,14 +10,14 @@ use regent_model::program;
 use regent_store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
 use super::Session;
-use crate::ops::{self, CommandError, Opened, limits, ownership};
+use crate::{CommandError, Opened, limits, ownership};
 
 pub(super) const BUILD_INTERRUPTED: &str =
     "finished builds and partial downloads are kept; run the same command to get the rest";
 
 impl Session<'_> {
     /// The node image for a plan. Downloads or builds the parts that the store lacks.
-    pub(crate) fn image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
+    pub fn image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
         let needs = Needs::of(plan, self.running_plan(plan).as_ref());
         self.complete_image(plan, None, needs)
     }
@@ -45,10 +45,10 @@ impl Session<'_> {
         let record = record.filter(|record| !renews && !record.is_upgraded_by(plan));
         let kept = match record.and_then(|record| record.image) {
             Some(image) if image.has_root() => {
-                let kept = ops::kept_image(paths, &self.store, plan, &self.events)?;
+                let kept = crate::image_in_use(paths, &self.store, plan, &self.events)?;
                 // Realising the same root again would repair it, but lose the host parts of an unfinished upgrade.
                 let has_hosts = image.parts.iter().any(|(name, _)| is_host_part(name));
-                kept.or_else(|| (has_hosts && image.is_there()).then_some(image))
+                kept.or_else(|| (has_hosts && image.is_in_store()).then_some(image))
             }
             recorded => recorded,
         };
@@ -56,7 +56,7 @@ impl Session<'_> {
     }
 
     /// This machine's age, or else the store's. No node image is built for it.
-    pub(crate) fn age(&self, plan: &Plan) -> Result<Utf8PathBuf, CommandError> {
+    pub fn age(&self, plan: &Plan) -> Result<Utf8PathBuf, CommandError> {
         if let Some(age) = program::find("age") {
             return Ok(age);
         }
@@ -80,7 +80,7 @@ impl Session<'_> {
         let is_complete = |image| needs.clone().without(image).is_empty();
         if !recorded.as_ref().is_some_and(is_complete) {
             let image = self.complete_image(&opened.plan, recorded, needs)?;
-            ops::retain(&opened.lab, &self.store, &image)?;
+            crate::retain(&opened.lab, &self.store, &image)?;
             opened.record = opened.lab.record();
         }
         Ok(())

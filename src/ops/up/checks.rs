@@ -7,7 +7,7 @@ use regent_model::plan::{Plan, difference};
 use regent_reconcile::{self as reconcile, ReconcileError};
 
 use super::{Up, host};
-use crate::ops::{self, CommandError, LockMode, on_own_thread, servers};
+use crate::{CommandError, LockMode, on_own_thread, servers};
 
 type Check = fn(&Up) -> Result<(), CommandError>;
 
@@ -38,7 +38,7 @@ fn converted_servers_are_ready(up: &Up) -> Result<(), CommandError> {
 }
 
 fn plan_is_reachable(up: &Up) -> Result<(), CommandError> {
-    Ok(ops::check(&up.paths, &up.session.store, &up.plan)?)
+    Ok(crate::check(&up.paths, &up.session.store, &up.plan)?)
 }
 
 fn access_is_possible(up: &Up) -> Result<(), CommandError> {
@@ -78,10 +78,10 @@ pub(super) fn preflight_before_build(up: &Up, wanted: &Plan) -> Result<(), Comma
     }
     on_own_thread(|| {
         // `apply` starts a stopped lab, and reports a busy one.
-        let Ok(opened) = ops::open(paths, LockMode::Change) else {
+        let Ok(opened) = crate::open(paths, LockMode::Change) else {
             return Ok(());
         };
-        let screen = async |site| reconcile::screen(&site, wanted, &up.accepted).await;
+        let screen = async |site| reconcile::check_before_build(&site, wanted, &up.accepted).await;
         match session.on_known_nodes(opened, wanted, &up.overrides, screen) {
             Ok(Err(error @ (ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)))) => {
                 Err(error.into())

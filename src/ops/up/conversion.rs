@@ -12,7 +12,7 @@ use regent_reconcile::{Action, Outcome, Preview, ReconcileProgress, UpOptions};
 
 use super::checks::preflight_before_build;
 use super::{INTERRUPTED, Up, apply, steps_towards};
-use crate::ops::{CommandError, Session, on_own_thread, servers};
+use crate::{CommandError, Session, on_own_thread, servers};
 
 /// The conversions that `cluster.yaml` asks for.
 #[derive(Debug)]

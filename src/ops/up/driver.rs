@@ -4,8 +4,8 @@ use regent_infra::provider::Capabilities;
 use regent_model::config::{Driver, DriverDecision, Machine, Memory};
 use regent_model::plan::Plan;
 
-use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{CommandError, Session};
+use crate::cluster_file::ClusterFile;
+use crate::{CommandError, Session};
 
 /// Reads the file, and chooses containers if virtual machines would not fit. A twin keeps its cluster's driver.
 pub(super) fn read_file(session: &Session, machine: &Machine) -> Result<ClusterFile, CommandError> {

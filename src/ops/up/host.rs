@@ -6,11 +6,11 @@ use regent_model::config::Connect;
 use regent_model::plan::Plan;
 
 use super::{Up, UpError};
-use crate::ops::{CommandError, NOTHING_CHANGED};
+use crate::{CommandError, NOTHING_CHANGED};
 
 /// The part of the host's setup that is incomplete.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum HostSetup {
+pub enum HostSetup {
     /// The programs that every lab needs.
     Labs,
     /// QEMU, which is not installed by default.
@@ -76,7 +76,7 @@ fn require(
     setup: HostSetup,
 ) -> Result<(), CommandError> {
     for finding in findings {
-        if let State::Missing { what, mend: remedy } = finding.state {
+        if let State::Missing { what, remedy } = finding.state {
             return Err(CommandError::Up(UpError::Host {
                 what,
                 remedy,

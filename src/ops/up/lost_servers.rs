@@ -9,11 +9,11 @@ use regent_model::config::MachineAddress;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 
-use crate::ops::{CommandError, NOTHING_CHANGED, Session, resolve_node};
+use crate::{CommandError, NOTHING_CHANGED, Session, resolve_node};
 
 /// Why `--lost` is refused.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LostServerError {
+pub enum LostServerError {
     #[error("`--lost` applies only to clusters on existing servers")]
     NotOnServers,
     #[error("`--lost` needs an existing cluster, and there is none")]

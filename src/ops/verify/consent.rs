@@ -6,8 +6,8 @@ use regent_model::plan::Plan;
 use regent_verify::{Cell, Fault, Matrix, Scenario, Target};
 
 use super::{Refusal, Result, target};
-use crate::ops::Session;
-use crate::ops::consent::side_effects;
+use crate::Session;
+use crate::consent::side_effects;
 
 /// What a verification is about to do.
 #[derive(Clone, Copy)]

@@ -9,11 +9,11 @@ use regent_model::config::KubernetesVersion;
 use regent_model::name::{ClusterName, NodeName, SnapshotName};
 use regent_verify::{BaselineError, LeftError, LocateError, MatrixError, Target, VerifyError};
 
-use crate::ops::command_error::{CommandError, from_boxed};
+use crate::command_error::{CommandError, from_boxed};
 
 /// A request that does not fit the cluster or contradicts itself. Nothing was changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     #[error("`--no-heal` leaves the fault in place, so no second run could start")]
     SeriesWithoutHeal,
     #[error("on servers every fault ends by itself after 30 minutes")]
@@ -65,7 +65,7 @@ pub(crate) enum Refusal {
 
 /// The error of a verification, a rehearsal or a `regent node` command.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum VerificationError {
+pub enum VerificationError {
     #[error(transparent)]
     Command(Box<CommandError>),
     #[error(transparent)]

@@ -15,11 +15,11 @@ use regent_verify::{Cell, DEFAULT_MATRIX, Matrix, Operation, Shard, TWINS_MATRIX
 use self::runner::Runner;
 use super::consent::Planned;
 use super::{Options, Refusal, Result, VerificationError, prepare, target};
-use crate::ops::{LockMode, Opened, Session, twin};
+use crate::{LockMode, Opened, Session, twin};
 
 /// Where a matrix comes from.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub enum Source {
     /// The rows of the built-in matrix that are marked `short`.
     Short,
     /// The whole built-in matrix.
@@ -34,20 +34,16 @@ pub(crate) enum Source {
 
 /// Which matrix to run, and how.
 #[derive(Debug)]
-pub(crate) struct Request {
-    pub(crate) source: Source,
+pub struct Request {
+    pub source: Source,
     /// The part to run.
-    pub(crate) shard: Option<Shard>,
+    pub shard: Option<Shard>,
     /// The snapshot to restore, instead of a repair, when a cell leaves the cluster unhealthy.
-    pub(crate) restore: Option<SnapshotName>,
+    pub restore: Option<SnapshotName>,
 }
 
 /// Runs the open cells, and saves each result at once. Returns the matrix, and whether it passed.
-pub(crate) fn run(
-    session: &Session<'_>,
-    options: &Options,
-    request: &Request,
-) -> Result<(Matrix, bool)> {
+pub fn run(session: &Session<'_>, options: &Options, request: &Request) -> Result<(Matrix, bool)> {
     let mut matrix = request.read()?;
     let checks = session.checks()?;
     // The commands' threads must start before this one enters a lab's network.

@@ -4,15 +4,15 @@
 
 mod consent;
 mod error;
-pub(crate) mod matrix;
+pub mod matrix;
 pub(super) mod run;
-pub(crate) mod series;
+pub mod series;
 pub(super) mod target;
 
 use camino::Utf8PathBuf;
 
 use self::consent::Planned;
-pub(crate) use self::error::{Refusal, VerificationError};
+pub use self::error::{Refusal, VerificationError};
 use regent_adopt::limits::Operation;
 use regent_clients::kubernetes::check_admin_kubeconfig;
 use regent_model::config::Limit;
@@ -26,27 +26,27 @@ type Result<T, E = VerificationError> = std::result::Result<T, E>;
 
 /// The options that every kind of verification takes.
 #[derive(Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// The directory in which each run gets its own.
-    pub(crate) out: Utf8PathBuf,
+    pub out: Utf8PathBuf,
     /// The cluster that the user named with `--i-know-this-is`.
-    pub(crate) confirmed: Option<ClusterName>,
+    pub confirmed: Option<ClusterName>,
     /// How long a command under load may take.
-    pub(crate) timeout: Limit,
+    pub timeout: Limit,
     /// How often a void run of a fault is repeated.
-    pub(crate) void_retries: u32,
+    pub void_retries: u32,
 }
 
 /// A finished run.
 #[derive(Debug)]
-pub(crate) struct Run {
-    pub(crate) verdict: Verdict,
+pub struct Run {
+    pub verdict: Verdict,
     /// The directory of its evidence and report.
-    pub(crate) directory: Utf8PathBuf,
+    pub directory: Utf8PathBuf,
 }
 
 /// Runs a shell command under load, and judges its outage against `budget`.
-pub(crate) fn command(
+pub fn command(
     session: &Session<'_>,
     options: &Options,
     command: &str,

@@ -10,11 +10,10 @@ use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
 use regent_model::config::Limit;
 use regent_model::event::chain;
-use regent_model::node_time;
 use regent_verify::{self as verify, Operation, Scenario};
 
 use super::{Options, Result, Run, VerificationError, target};
-use crate::ops::{CommandError, Session};
+use crate::{CommandError, Session};
 
 /// How long a run waits for its preconditions. After the loss of a worker, its pods take half a minute to move.
 const REST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,7 +29,7 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(200);
 pub(super) const UNCHANGED: &str = "the cluster was not changed";
 
 /// Runs a command under load. regent does not undo what the command does, even if it is interrupted.
-pub(in crate::ops) async fn command(
+pub(crate) async fn command(
     session: &Session<'_>,
     site: &Site,
     operation: &Operation,
@@ -40,7 +39,7 @@ pub(in crate::ops) async fn command(
     await_rest(session, site).await?;
     let directory = directory(out, site, &operation.scenario());
     let checks = session.checks()?;
-    let verdict = verify::during_with_checks(site, operation, budget.0, checks, &directory).await?;
+    let verdict = verify::run_during_command(site, operation, budget.0, checks, &directory).await?;
     if session.interrupt.is_cancelled() {
         let left = format!("the command was stopped; the evidence so far is in {directory}");
         return Err(CommandError::interrupted(left).into());
@@ -49,7 +48,7 @@ pub(in crate::ops) async fn command(
 }
 
 /// Injects a fault under load, once.
-pub(in crate::ops) async fn fault(
+pub(crate) async fn fault(
     session: &Session<'_>,
     site: &Site,
     scenario: &Scenario,
@@ -112,7 +111,7 @@ pub(super) async fn healing_on_interrupt(
         node_time::sleep(WIND_UP_TIMEOUT).await;
     };
     let verdict = tokio::select! {
-        verdict = verify::run_with_checks(site, scenario, during, checks, &directory) => Some(verdict),
+        verdict = verify::run(site, scenario, during, checks, &directory) => Some(verdict),
         () = overdue => None,
     };
     let has_evidence = match verdict {

@@ -11,21 +11,21 @@ use regent_verify::{
 
 use super::consent::Planned;
 use super::{Options, Refusal, Result, Run, VerificationError, prepare, run, target};
-use crate::ops::{CommandError, LockMode, Opened, Session};
+use crate::{CommandError, LockMode, Opened, Session};
 
 /// What to run, and how often.
 #[derive(Debug)]
-pub(crate) struct Request {
-    pub(crate) scenario: Scenario,
-    pub(crate) times: usize,
+pub struct Request {
+    pub scenario: Scenario,
+    pub times: usize,
     /// Where to save the measurements as a baseline.
-    pub(crate) save: Option<Utf8PathBuf>,
+    pub save: Option<Utf8PathBuf>,
     /// The baseline to compare with.
-    pub(crate) against: Option<Utf8PathBuf>,
+    pub against: Option<Utf8PathBuf>,
 }
 
 /// A result that is shown as soon as it is known.
-pub(crate) enum SeriesUpdate<'a> {
+pub enum SeriesUpdate<'a> {
     Run(&'a Run),
     /// The summary of several runs.
     Series(&'a Series),
@@ -47,7 +47,7 @@ struct Measured {
 }
 
 /// Runs the series, passes each update to `show`, and returns whether the series passed.
-pub(crate) fn run<E>(
+pub fn run<E>(
     session: &Session<'_>,
     options: &Options,
     mut request: Request,
@@ -63,7 +63,7 @@ where
         target::check_supported(&site, &request.scenario).await?;
         let mut measured = Measured { verdicts: Vec::new(), calibrations: Vec::new(), slower: 1.0 };
         let mut retries = 0;
-        while verify::goes_on(&measured.verdicts, times, request.measures()) {
+        while verify::series_continues(&measured.verdicts, times, request.measures()) {
             let run = request.run_next(session, &site, options, baseline, &mut measured).await?;
             if run.verdict.verdict == Ruling::Void && run::retries(session, options, &run, &mut retries) {
                 continue;
@@ -91,7 +91,7 @@ where
             warn_of_unmatched_checks(session, baseline)?;
             show(SeriesUpdate::Comparison { regressions, of_checks: &of_checks, slower })?;
         }
-        let tolerated = request.measures() && series.passed < times && verify::is_bearable(&verdicts);
+        let tolerated = request.measures() && series.passed < times && verify::series_is_within_budget(&verdicts);
         if tolerated {
             session.events.warn(format!(
                 "{} of {times} runs exceeded a budget, by at most a factor of two; so few do not fail the series, but their figures count",

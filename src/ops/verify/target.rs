@@ -11,7 +11,7 @@ use regent_model::plan::{NodePlan, Plan};
 use regent_verify::{self as verify, Fault, Scenario, Target};
 
 use super::{Refusal, Result, VerificationError};
-use crate::ops::{self, CommandError};
+use crate::CommandError;
 
 /// The node that a scenario targets by name.
 pub(super) fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
@@ -27,12 +27,12 @@ pub(super) fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
 /// Replaces a target such as `master1` by the node's real name.
 pub(super) fn resolve_name(scenario: &mut Scenario, plan: &Plan) {
     if let Some(name) = named_node(scenario) {
-        *name = ops::resolve_node(name.clone(), &plan.nodes);
+        *name = crate::resolve_node(name.clone(), &plan.nodes);
     }
 }
 
 /// Adapts a scenario to a twin that does not exist yet, and checks it. The target may be named as in the real cluster.
-pub(in crate::ops) fn for_twin(mut scenario: Scenario, twin: &Plan) -> Result<Scenario> {
+pub(crate) fn for_twin(mut scenario: Scenario, twin: &Plan) -> Result<Scenario> {
     if let Some(name) = named_node(&mut scenario)
         && let Ok(in_twin) = twin_name(name.as_str())
     {
@@ -117,7 +117,7 @@ pub(super) fn check_replaced_node(plan: &Plan, command: &str) -> Result<()> {
     let words: Vec<_> = command.split_whitespace().collect();
     match words.as_slice() {
         ["regent", "replace", name] => name.parse().map_or(Ok(()), |name| {
-            check_node(plan, &ops::resolve_node(name, &plan.nodes))
+            check_node(plan, &crate::resolve_node(name, &plan.nodes))
         }),
         _ => Ok(()),
     }

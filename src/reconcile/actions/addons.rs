@@ -242,13 +242,14 @@ pub(crate) async fn upgrade(
         if rollout.complete() {
             return Ok(());
         }
-        if !wait.again().await {
+        if !wait.pause_for_retry().await {
             let (available, wanted) = (rollout.available, rollout.wanted);
             return Err(ReconcileError::Unhealthy {
                 after: wait.elapsed(),
                 checks: vec![format!(
                     "kube-proxy: rollout incomplete, {available} of {wanted} pods are available"
                 )],
+                failed_members: Vec::new(),
             });
         }
     }

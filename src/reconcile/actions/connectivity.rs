@@ -92,7 +92,7 @@ pub(crate) async fn check(site: &Site) -> Result<(), ReconcileError> {
     let mut failed = failed?;
     let wait = Wait::new(RESTART_TIMEOUT, RETRY_INTERVAL);
     let is_starting = |link: &Link| adopted.contains(&link.to);
-    while !failed.is_empty() && failed.iter().all(is_starting) && wait.again().await {
+    while !failed.is_empty() && failed.iter().all(is_starting) && wait.pause_for_retry().await {
         failed = failing(site, &failed).await?;
     }
     if failed.is_empty() {
@@ -139,7 +139,7 @@ fn listen(plan: &IndexedPlan<'_>, node: &NodeName, ports: &[u16]) -> String {
     let address = node.address.to_string();
     let arguments = [unit_prefix(), address, LISTEN_SECONDS.to_string()];
     let ports = ports.iter().map(u16::to_string);
-    script_file!("../scripts/listen-on-ports.sh").with(arguments.into_iter().chain(ports))
+    script_file!("../scripts/listen-on-ports.sh").with_arguments(arguments.into_iter().chain(ports))
 }
 
 fn stop_listeners() -> String {
@@ -159,7 +159,7 @@ fn connect(plan: &IndexedPlan<'_>, links: &[&Link]) -> String {
             ]);
         }
     }
-    script_file!("../scripts/try-connections.sh").with(arguments)
+    script_file!("../scripts/try-connections.sh").with_arguments(arguments)
 }
 
 fn failures(links: &[&Link], output: &str) -> Vec<Link> {

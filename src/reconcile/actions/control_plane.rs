@@ -27,9 +27,10 @@ use crate::actions::{
     node_settings, renew, shell,
 };
 use crate::lookup::{
-    api_server, holds, kept, node_file, planned, read_pki_files, run_script, session,
+    api_server, holds, left_unchanged_error, node_file, planned, read_pki_files, run_script,
+    session,
 };
-use crate::observe::state::kubeadm::{ETCD_CLIENT, whole};
+use crate::observe::state::kubeadm::{ETCD_CLIENT, files_of_joined_node};
 use crate::operations::adopted;
 
 /// The admin kubeconfig.
@@ -60,7 +61,7 @@ pub(crate) fn is_foreign(trusted: Option<&str>, ca: &[u8]) -> bool {
 }
 
 /// Returns the first control-plane node, in the plan's order, that has joined this cluster and is reachable.
-pub async fn member(site: &Site) -> Result<NodeName, ReconcileError> {
+pub async fn working_control_plane_node(site: &Site) -> Result<NodeName, ReconcileError> {
     member_of(site, site.plan.control_plane()).await
 }
 
@@ -70,7 +71,7 @@ pub async fn member(site: &Site) -> Result<NodeName, ReconcileError> {
 /// Phases of `kubeadm init` use the local API server. One that has just started denies the admin until it has loaded
 /// the RBAC rules, and kubeadm then gives up (`EnsureAdminClusterRoleBindingImpl` in its `phases/kubeconfig`).
 async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
-    let any = member(site).await?;
+    let any = working_control_plane_node(site).await?;
     let is_ready = async |name: &NodeName| {
         let api = api_server(site, planned(site, name)?).await?;
         Ok::<_, ReconcileError>(api.ready().await)
@@ -88,7 +89,7 @@ async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
     Ok(serving.await.unwrap_or(any))
 }
 
-/// Like [`member`], among the given nodes.
+/// Like [`working_control_plane_node`], among the given nodes.
 pub(crate) async fn member_of(
     site: &Site,
     nodes: impl Iterator<Item = &NodePlan>,
@@ -102,13 +103,14 @@ async fn member_with_ca(
     nodes: impl Iterator<Item = &NodePlan>,
 ) -> Result<(NodeName, Vec<u8>), ReconcileError> {
     let mut last = None;
-    let trusted = kubernetes::trusted(&site.kubeconfig());
+    let trusted = kubernetes::trusted_ca(&site.kubeconfig());
     for node in nodes {
         let data = match node.has_member() {
             true => kubeadm::HAS_DATA,
             false => "",
         };
-        let print_ca = script_file!("../scripts/print-ca-if-idle.sh").with([site.plan.layout.ca()]);
+        let print_ca =
+            script_file!("../scripts/print-ca-if-idle.sh").with_arguments([site.plan.layout.ca()]);
         let script = format!("{}{data}\n{print_ca}", require_kubeadm_files(node));
         let command = session(site, &node.name)?
             .script(script)
@@ -131,7 +133,7 @@ pub(crate) async fn read_ca(site: &Site) -> Result<Vec<u8>, ReconcileError> {
     if let Ok((_, ca)) = member_with_ca(site, site.plan.control_plane()).await {
         return Ok(ca);
     }
-    let trusted = kubernetes::trusted(&site.kubeconfig());
+    let trusted = kubernetes::trusted_ca(&site.kubeconfig());
     let mut other = None;
     for node in site.plan.control_plane() {
         match session(site, &node.name)?.read_ca().await {
@@ -165,12 +167,12 @@ pub(crate) async fn is_initialized(site: &Site, node: &NodePlan) -> Result<bool,
 
 /// The script that fails unless a control-plane node has every file that kubeadm creates there.
 pub(crate) fn require_kubeadm_files(node: &NodePlan) -> String {
-    let mut files = whole(node);
+    let mut files = files_of_joined_node(node);
     if node.external_etcd && !node.kind().is_installed_by_regent() {
         // Its owner may keep these elsewhere.
         files.retain(|file| !ETCD_CLIENT.contains(file));
     }
-    script_file!("../scripts/require-kubeadm-files.sh").with(files)
+    script_file!("../scripts/require-kubeadm-files.sh").with_arguments(files)
 }
 
 /// Refuses to initialize a cluster or an external etcd if another node of the same role has one. A node may resume its
@@ -189,7 +191,7 @@ pub(crate) async fn refuse_second_cluster(
             let why = format!(
                 "it has an existing cluster, so regent does not initialize a new one on {node}"
             );
-            return Err(kept(&other.name, why));
+            return Err(left_unchanged_error(&other.name, why));
         }
     }
     Ok(())
@@ -200,7 +202,7 @@ pub(crate) async fn fetch_kubeconfig(site: &Site, node: &NodeName) -> Result<(),
     let session = session(site, node)?;
     let read = || session.read(ADMIN);
     let mut text = read().await?;
-    if kubernetes::certificate_ended(&text) {
+    if kubernetes::client_certificate_has_expired(&text) {
         renew::admin_kubeconfig(site, node).await?;
         text = read().await?;
     }
@@ -213,7 +215,7 @@ pub(crate) fn keep_kubeconfig(
     node: &NodeName,
     text: &[u8],
 ) -> Result<(), ReconcileError> {
-    let text = addressed(site, node, text)?;
+    let text = kubeconfig_for_this_machine(site, node, text)?;
     let path = site.kubeconfig();
     regent_model::file::write_whole(&path, text.as_bytes(), 0o600)
         .map_err(|source| ReconcileError::File { path, source })?;
@@ -222,12 +224,13 @@ pub(crate) fn keep_kubeconfig(
 }
 
 /// Rewrites a node's kubeconfig for use on this machine.
-pub(crate) fn addressed(
+pub(crate) fn kubeconfig_for_this_machine(
     site: &Site,
     node: &NodeName,
     text: &[u8],
 ) -> Result<String, ReconcileError> {
-    let text = kubernetes::addressed(&String::from_utf8_lossy(text), &site.plan);
+    let text =
+        kubernetes::kubeconfig_with_endpoint_address(&String::from_utf8_lossy(text), &site.plan);
     text.map_err(|why| ReconcileError::Mismatch(format!("{node} has no usable kubeconfig: {why}")))
 }
 
@@ -295,7 +298,7 @@ pub(crate) async fn join(
     let use_endpoint = plan.has_member() && etcd_join_order::kubelet_may_use_endpoint(site).await;
     let join_etcd = match plan.has_member() && etcd_join_order::is_possible(site.plan.kubernetes) {
         true => {
-            let member = planned(site, &member(site).await?)?;
+            let member = planned(site, &working_control_plane_node(site).await?)?;
             Some(etcd_join_order::add_and_promote_learner(
                 &site.plan,
                 plan,
@@ -338,7 +341,7 @@ pub(crate) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u8>) -> NodeFil
 
 /// Copies the shared certificates and keys from a joined node. They pass only through regent's memory.
 async fn copy_certificates(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let from = member(site).await?;
+    let from = working_control_plane_node(site).await?;
     let source = session(site, &from)?;
     let stacked = planned(site, node)?.has_member();
     let shared = SHARED_PKI_FILES.iter();

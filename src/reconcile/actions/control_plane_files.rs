@@ -30,13 +30,13 @@ pub(crate) async fn copy_control_plane_files(
     if paths.is_empty() {
         return Ok(());
     }
-    let member = control_plane::member(site).await?;
+    let member = control_plane::working_control_plane_node(site).await?;
     // A link's target may be in a volume that no flag names.
-    let linked = script_file!("../scripts/list-link-targets.sh").with(&paths);
+    let linked = script_file!("../scripts/list-link-targets.sh").with_arguments(&paths);
     let linked = run_script(site, &member, linked).await?;
     paths.extend(extra_link_targets(&site.plan.layout, &linked, &paths));
     let relative = paths.iter().map(|path| path.trim_start_matches('/'));
-    let pack = script_file!("../scripts/pack-host-paths.sh").with(relative);
+    let pack = script_file!("../scripts/pack-host-paths.sh").with_arguments(relative);
     let packed = session(site, &member)?.script(pack).run_bytes().await?;
     let unpack = [
         "tar",
@@ -78,7 +78,9 @@ fn extra_link_targets(layout: &Layout, linked: &str, copied: &[String]) -> Vec<S
     let files = linked.lines().map(Utf8Path::new);
     files
         .filter(|file| !copied.iter().any(|path| file.starts_with(path)))
-        .filter(|file| !layout.is_kubeadms(file) || is_custom_pki_file(layout, file.as_str()))
+        .filter(|file| {
+            !layout.is_kubeadm_credential(file) || is_custom_pki_file(layout, file.as_str())
+        })
         .map(ToString::to_string)
         .collect()
 }
@@ -95,7 +97,7 @@ pub(crate) async fn copy_registry_settings(
     if !site.plan.may_be_adopted() {
         return Ok(());
     }
-    let member = control_plane::member(site).await?;
+    let member = control_plane::working_control_plane_node(site).await?;
     let pack = session(site, &member)?.script(PACK_REGISTRIES);
     let packed = pack.run_bytes().await?;
     if packed.is_empty() {

@@ -173,7 +173,7 @@ impl Source {
                 .configures_containerd
                 .then(|| "restart:containerd".to_owned()),
         );
-        let activate = script_file!("../scripts/activate-peer-settings.sh").with(steps);
+        let activate = script_file!("../scripts/activate-peer-settings.sh").with_arguments(steps);
         run_script(site, &node.name, activate).await?;
         if !kept.is_empty() {
             site.events.warn(format!(
@@ -252,7 +252,7 @@ async fn write_patches(
         "certificate"
     };
     let pki = site.plan.layout.certificates_dir.as_str();
-    let render = script_file!("../scripts/render-joining-static-pods.sh").with([
+    let render = script_file!("../scripts/render-joining-static-pods.sh").with_arguments([
         RENDER_CONFIG,
         topology,
         issue,

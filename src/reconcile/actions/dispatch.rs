@@ -8,7 +8,6 @@ use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::Event;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::render::kubeadm::JoinSecrets;
 use regent_model::wait::Wait;
 use regent_store::image::NodeImage;
@@ -56,20 +55,20 @@ pub(crate) struct Reconciler<'a> {
 const API_RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Observes the whole site, with the timeouts of a run that changes it.
-pub(crate) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
+pub(crate) async fn observe_for_action(site: &Site) -> Result<ObservedState, ReconcileError> {
     // The observation reports a broken kubeconfig itself.
     let kubernetes = connect_api(site).await.ok();
-    let timeouts = ObserveTimeouts::of(site);
+    let timeouts = ObserveTimeouts::of(&site.plan);
     observe(site, kubernetes.as_ref(), timeouts).await
 }
 
-/// Like [`look`], but asks again if a node is silent. `up` waits for a slow node, so a preview must not take it for dead.
-pub(crate) async fn look_for_preview(site: &Site) -> Result<ObservedState, ReconcileError> {
-    let observed = look(site).await?;
+/// Like [`observe_for_action`], but asks again if a node is silent. `up` waits for a slow node, so a preview must not take it for dead.
+pub(crate) async fn observe_for_preview(site: &Site) -> Result<ObservedState, ReconcileError> {
+    let observed = observe_for_action(site).await?;
     let mut nodes = site.plan.nodes.iter();
     match nodes.all(|node| observed.guest(&node.name).is_some()) {
         true => Ok(observed),
-        false => look(site).await,
+        false => observe_for_action(site).await,
     }
 }
 
@@ -77,7 +76,7 @@ pub(crate) async fn look_for_preview(site: &Site) -> Result<ObservedState, Recon
 fn unless_api_is_down(checked: Result<(), ReconcileError>) -> Result<(), ReconcileError> {
     match checked {
         Err(ReconcileError::Kubernetes(KubernetesError::Kubeconfig { .. })) => Ok(()),
-        Err(ReconcileError::Kubernetes(error)) if error.is_nobody_there() => Ok(()),
+        Err(ReconcileError::Kubernetes(error)) if error.is_unanswered() => Ok(()),
         checked => checked,
     }
 }
@@ -91,11 +90,11 @@ impl ReconcileTarget for Reconciler<'_> {
         }
     }
 
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
         let settled = self.settled.lock().await.take();
         let mut observed = match settled {
             Some(observed) => observed,
-            None => look(self.site).await?,
+            None => observe_for_action(self.site).await?,
         };
         let mut disks = self.disks.lock().await;
         if observed.etcd.quorum {
@@ -147,7 +146,11 @@ impl<'a> Reconciler<'a> {
     }
 
     /// A reconciler that treats the data of these nodes as permanently lost.
-    pub(crate) fn without(site: &'a Site, image: &'a NodeImage, lost: &BTreeSet<NodeName>) -> Self {
+    pub(crate) fn with_lost_nodes(
+        site: &'a Site,
+        image: &'a NodeImage,
+        lost: &BTreeSet<NodeName>,
+    ) -> Self {
         Self {
             lost: lost.clone(),
             ..Self::new(site, image)
@@ -186,7 +189,7 @@ impl<'a> Reconciler<'a> {
                 "{node}: recreating the node before it joins, because its disk does not have Kubernetes {}",
                 site.plan.kubernetes
             ));
-            let without = site.without(std::slice::from_ref(node));
+            let without = site.without_nodes(std::slice::from_ref(node));
             return Reconciler::new(&without, self.image).remove(node).await;
         }
         let secrets = self.join_secrets(site).await?;
@@ -201,7 +204,7 @@ impl<'a> Reconciler<'a> {
     /// shows what is missing.
     async fn wait_for_control_plane(&self) {
         let wait = Wait::new(API_RESTART_TIMEOUT, Duration::from_millis(500));
-        while !self.look().await.is_ok_and(|it| it.serves()) && wait.again().await {}
+        while !self.observe().await.is_ok_and(|it| it.serves()) && wait.pause_for_retry().await {}
     }
 
     /// Returns this run's join secrets. The first call creates them on a control-plane node of `site`.
@@ -258,7 +261,7 @@ impl<'a> Reconciler<'a> {
             }
             Action::Restore(node) => renew::restore(site, node).await,
             Action::Renew(node) => {
-                let served = self.look().await?.serves();
+                let served = self.observe().await?.serves();
                 renew::renew(site, node).await?;
                 if served {
                     self.wait_for_control_plane().await;
@@ -358,7 +361,9 @@ impl<'a> Reconciler<'a> {
         let kubernetes = connect_api(self.site).await?;
         let wait = Wait::new(API_RETRY_TIMEOUT, Duration::from_millis(200));
         // The load balancer has yet to see the API server. Joining nodes would wait for that too.
-        while addons::ensure(&self.site.plan, &kubernetes).await.is_err() && wait.again().await {}
+        while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
+            && wait.pause_for_retry().await
+        {}
         Ok(())
     }
 
@@ -371,10 +376,14 @@ impl<'a> Reconciler<'a> {
         }
         loop {
             let looked = Instant::now();
-            let world = self.look().await?;
+            let world = self.observe().await?;
             // Leaves the CPUs to the cluster for at least two thirds of the time.
             let pause = timeouts.settle_interval.max(node_time::since(looked) * 2);
-            let missing: Vec<String> = world.checks.iter().filter_map(Check::problem).collect();
+            let missing: Vec<String> = world
+                .checks
+                .iter()
+                .filter_map(Check::failure_line)
+                .collect();
             if missing.is_empty() {
                 *self.settled.lock().await = Some(world);
                 return Ok(());
@@ -383,6 +392,7 @@ impl<'a> Reconciler<'a> {
                 return Err(ReconcileError::Unhealthy {
                     after: started.elapsed(),
                     checks: missing,
+                    failed_members: crate::observe::health::failed_members(&self.site.plan, &world),
                 });
             }
             // A failed request is repeated in the next iteration.

@@ -9,7 +9,6 @@ use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodeRole, Plan};
 use regent_model::wait::Wait;
 
@@ -44,7 +43,7 @@ pub(crate) async fn drain(
     // Lingering pods finish meanwhile.
     stop_control_plane(site, kubernetes, node).await?;
     wait_for_endpoint_propagation(kubernetes, node, began).await;
-    Ok(retry(|| kubernetes.leave(node.as_str(), Leaving::Drained)).await?)
+    Ok(retry(|| kubernetes.record_drain(node.as_str(), Leaving::Drained)).await?)
 }
 
 /// Closes the remaining watches, so that their clients move to another API server. Once the node's etcd member is
@@ -128,7 +127,7 @@ pub(crate) async fn evicted(
             pods: lost,
         });
     }
-    retry(|| kubernetes.leave(node.as_str(), Leaving::Draining)).await?;
+    retry(|| kubernetes.record_drain(node.as_str(), Leaving::Draining)).await?;
     let evicting = Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
     let found = retry(|| kubernetes.hosted(node.as_str())).await?;
     let began = Instant::now();
@@ -238,7 +237,7 @@ async fn stop_control_plane(
     let servers = || retry(|| kubernetes.servers());
     let address = planned.address.to_string();
     // Only in-cluster clients depend on this, so a timeout is no error.
-    while servers().await?.contains(&address) && wait.again().await {}
+    while servers().await?.contains(&address) && wait.pause_for_retry().await {}
     // If this fails, the API server stops with its node.
     let _ = session.script(KILL_API_SERVER).run().await;
     Ok(())

@@ -5,7 +5,9 @@ use regent_model::plan::NodePlan;
 use regent_model::plan::render::kubeadm::{SecretsKey, encryption};
 
 use crate::ReconcileError;
-use crate::actions::control_plane::{key_or_certificate, member, with_randomness};
+use crate::actions::control_plane::{
+    key_or_certificate, with_randomness, working_control_plane_node,
+};
 use crate::lookup::{holds, session};
 
 /// Generates the key on the first control-plane node, unless an earlier run did.
@@ -28,7 +30,7 @@ pub(crate) async fn copy(site: &Site, node: &NodePlan) -> Result<(), ReconcileEr
     if node.secrets.is_none() {
         return Ok(());
     }
-    let member = member(site).await?;
+    let member = working_control_plane_node(site).await?;
     let mut others: Vec<_> = site.plan.control_plane().collect();
     others.retain(|other| other.name != node.name && !other.secrets.is_none());
     // Prefers a joined node: another one may belong to a different cluster.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use camino::Utf8DirEntry;
 use regent_clients::kubernetes::{API_RETRY_TIMEOUT, KubeadmSettings, Kubernetes, retry, server};
-use regent_infra::node::{script_file, sending};
+use regent_infra::node::{script_file, transfer_deadline};
 use regent_infra::site::Site;
 use regent_model::file;
 use regent_model::name::NodeName;
@@ -29,7 +29,8 @@ const WAL_RESERVE_MIB: u64 = 128;
 /// meanwhile.
 fn snapshot(directory: &str, size: u64) -> String {
     let needed = (size >> 20) + WAL_RESERVE_MIB;
-    script_file!("../scripts/print-etcd-snapshot.sh").with([directory, &needed.to_string()])
+    script_file!("../scripts/print-etcd-snapshot.sh")
+        .with_arguments([directory, &needed.to_string()])
 }
 
 /// Saves a node's `/etc/kubernetes` as a tar file in the lab's directory, and for a control-plane node an etcd snapshot
@@ -59,7 +60,7 @@ pub(crate) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
                 &[etcdctl, &etcd_for(layout)],
                 &snapshot,
             ))
-            .deadline(sending(size))
+            .deadline(transfer_deadline(size))
             .at_most(usize::MAX);
         keep(format!("{node}.db"), snapshot.run_bytes().await?)?;
     }
@@ -79,7 +80,7 @@ pub(crate) fn saved(site: &Site) -> BTreeSet<NodeName> {
 /// Reissues the API server's certificate with every planned name. The new files are moved over the old ones, so the
 /// running API server always has a certificate. It loads the new one within half a second.
 pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let prepare = script_file!("../scripts/prepare-staging-pki.sh").with([ASIDE]);
+    let prepare = script_file!("../scripts/prepare-staging-pki.sh").with_arguments([ASIDE]);
     run_script(site, node, prepare).await?;
     renew::certify(site, node).await
 }
@@ -118,7 +119,7 @@ pub(crate) async fn repoint(site: &Site, node: &NodeName) -> Result<(), Reconcil
         _ => format!("https://{}", site.plan.api_server(plan)),
     };
     let host = site.plan.called_host().unwrap_or_default();
-    let repoint = script_file!("../scripts/repoint-kubeconfigs.sh").with([
+    let repoint = script_file!("../scripts/repoint-kubeconfigs.sh").with_arguments([
         &server(&site.plan),
         host,
         &own_server,

@@ -75,7 +75,7 @@ pub(crate) async fn proxied_clients(
         NodeRole::Worker => "kubelet|kube-proxy",
         _ => "kube-proxy",
     };
-    let script = script_file!("../scripts/list-proxied-processes.sh").with([programs]);
+    let script = script_file!("../scripts/list-proxied-processes.sh").with_arguments([programs]);
     let output = session(site, &node.name)?
         .script(script)
         .deadline(TRIES_TIMEOUT);
@@ -157,9 +157,9 @@ async fn pinned_clients(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, Re
         return Ok(Vec::new());
     }
     // A DaemonSet's pods run on any other node too.
-    let other = control_plane::member(site).await?;
+    let other = control_plane::working_control_plane_node(site).await?;
     let list = script_file!("../scripts/list-pinned-api-clients.sh")
-        .with([address.to_string(), name.to_string()]);
+        .with_arguments([address.to_string(), name.to_string()]);
     let command = session(site, &other)?.script(list);
     let fix = format!(
         "point KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT in those pods at {}",

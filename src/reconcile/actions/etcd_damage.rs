@@ -11,7 +11,7 @@ use regent_model::name::NodeName;
 use serde_json::Value;
 
 use crate::ReconcileError;
-use crate::lookup::{kept, session, try_script};
+use crate::lookup::{left_unchanged_error, session, try_script};
 use crate::observe::state::Etcd;
 use crate::observe::state::etcd::{Database, MemberDisk};
 use crate::operations::adopted;
@@ -27,7 +27,8 @@ pub(crate) async fn check_database(
     let script = script_file!("../scripts/check-etcd-database.sh").plain();
     let script = adopted::with_etcdutl(site, node, &script).await?;
     let check = session(site, node)?.script(script).deadline(READ_TIMEOUT);
-    let unreadable = |why: &str| kept(node, format!("cannot read its etcd data: {why}"));
+    let unreadable =
+        |why: &str| left_unchanged_error(node, format!("cannot read its etcd data: {why}"));
     let output = check.run().await.map_err(|error| match error {
         NodeError::Unreachable { .. } | NodeError::ConnectDeadline { .. } => error.into(),
         _ => unreadable(&chain(&error)),

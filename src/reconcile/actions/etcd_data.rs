@@ -9,7 +9,7 @@ use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
 use crate::actions::etcd_damage::check_database;
-use crate::lookup::kept;
+use crate::lookup::left_unchanged_error;
 use crate::observe::state::Etcd;
 
 /// The etcd flag for a member of an existing cluster.
@@ -27,7 +27,7 @@ pub(crate) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
     let token = token.map_or("etcd-cluster".to_owned(), |token| {
         token.replace(|letter: char| !letter.is_alphanumeric(), "-")
     });
-    script_file!("../scripts/bootstrap-etcd-data.sh").with([
+    script_file!("../scripts/bootstrap-etcd-data.sh").with_arguments([
         node.name.as_str(),
         &peer_url(node.address),
         &token,
@@ -36,7 +36,7 @@ pub(crate) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
 
 /// The script that removes an etcd static pod without [`EXISTING`]. It must run in `/etc/kubernetes`.
 pub(crate) fn remove_bootstrapping_pod() -> String {
-    script_file!("../scripts/remove-bootstrapping-etcd-pod.sh").with([EXISTING])
+    script_file!("../scripts/remove-bootstrapping-etcd-pod.sh").with_arguments([EXISTING])
 }
 
 /// Shell text that moves etcd data without a write-ahead log to `/var/lib/regent`.
@@ -53,7 +53,7 @@ pub(crate) async fn check_superseded(
     others: &Etcd,
 ) -> Result<(), ReconcileError> {
     let own = check_database(site, node).await?.revision();
-    superseded(own, others).map_err(|why| kept(node, why))
+    superseded(own, others).map_err(|why| left_unchanged_error(node, why))
 }
 
 /// Checks that the other members have at least revision `own`. The error says why the data must be kept.

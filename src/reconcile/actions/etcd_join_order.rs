@@ -64,7 +64,7 @@ pub(crate) fn add_and_promote_learner(
         true => plan.called_endpoint(),
         false => String::new(),
     };
-    script_file!("../scripts/add-and-promote-learner.sh").with([
+    script_file!("../scripts/add-and-promote-learner.sh").with_arguments([
         CONFIG,
         EARLIER_PHASES,
         LATER_PHASES,

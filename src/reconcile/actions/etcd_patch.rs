@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// When an upgrade needs the image and it cannot be built.
-pub fn build_image(
+pub fn build_etcd_patch(
     record: &Record,
     wanted: &Plan,
     image: &NodeImage,
@@ -320,7 +320,7 @@ async fn patch(site: &Site, pending: &Pending, image: &NodeImage) -> Result<(), 
     for node in &nodes {
         let path = archive(pending.via, image, node.architecture)?;
         let reference = PatchImage(pending.via).reference();
-        images::give_archive(site, &node.name, &reference, &path).await?;
+        images::import_own_archive(site, &node.name, &reference, &path).await?;
     }
     let etcd = observe_etcd(site, &[]).await;
     if etcd.voters().count() < 3 {
@@ -359,7 +359,7 @@ async fn patch_member(
             "run `regent up`, which repairs the other members and resumes",
         )
     })?;
-    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).etcd).await?;
     let timeout = Capabilities::of(&site.plan).timeouts.api_start;
     let started = wait::until(timeout, PAUSE, async || {
         match client.status(client_address(node.address)).await {

@@ -17,7 +17,7 @@ use regent_model::wait::{self, Late};
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{control_plane, etcd_data, etcd_patch, shell};
-use crate::lookup::{kept, node_file, planned, session};
+use crate::lookup::{left_unchanged_error, node_file, planned, session};
 use crate::observe::{ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix};
 
 /// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
@@ -55,7 +55,7 @@ enum MemberError {
 pub(crate) async fn bootstrap(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     control_plane::refuse_second_cluster(site, node).await?;
     start_member(site, node, Origin::Bootstraps).await?;
-    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).etcd).await?;
     let at = etcd::client_address(planned(site, node)?.address);
     let leads = async || match client.status(at).await {
         Ok(status) if status.leader != 0 => Ok(()),
@@ -70,7 +70,7 @@ pub(crate) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
     let plan = planned(site, node)?;
     Box::pin(etcd_patch::before_join(site, node)).await?;
     copy_ca(site, node).await?;
-    let client = client(site, ObserveTimeouts::of(site).api).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).api).await?;
     let peer = etcd::peer_url(plan.address);
     let members = until(node, ADD_LEARNER_TIMEOUT, async || {
         add_learner(site, &client, node, &peer).await
@@ -205,7 +205,7 @@ pub(crate) async fn copy_client_credentials(
     if !node.external_etcd {
         return Ok(());
     }
-    let timeout = ObserveTimeouts::of(site).node;
+    let timeout = ObserveTimeouts::of(&site.plan).node;
     let identity = credentials(site, timeout).await?;
     let contents = [identity.authority, identity.certificate, identity.key];
     let files = private_files(&site.plan.layout.etcd_client_files(), contents);
@@ -236,5 +236,5 @@ pub(crate) async fn check_prefix_is_empty(
          {{etcd-prefix: /{}}}}}}}`",
         site.plan.cluster
     );
-    Err(kept(node, why))
+    Err(left_unchanged_error(node, why))
 }

@@ -18,7 +18,7 @@ use crate::actions::dispatch::Reconciler;
 use crate::actions::etcd_damage::check_database;
 use crate::actions::{kubeadm, shell, twin};
 use crate::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
-use crate::lookup::{kept, planned, session};
+use crate::lookup::{left_unchanged_error, planned, session};
 use crate::observe::state::etcd::Database;
 use crate::observe::state::{Etcd, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe_etcd};
@@ -103,7 +103,7 @@ pub async fn restore(
     if let Some(backup) = &backup {
         backup.claim(site)?;
     }
-    let mut run = Reconciler::without(site, image, lost);
+    let mut run = Reconciler::with_lost_nodes(site, image, lost);
     let is_foreign = |backup: &OpenedBackup| backup.about.cluster != site.plan.cluster;
     run.backup = backup;
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
@@ -170,7 +170,7 @@ async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
     let command = session(site, node)
         .ok()?
         .script(etcd::ask_on_node("/readyz"));
-    let timeout = ObserveTimeouts::of(site).node;
+    let timeout = ObserveTimeouts::of(&site.plan).node;
     let output = command.deadline(timeout).output().await.ok()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     match output.status {
@@ -195,7 +195,7 @@ async fn observe_before_giving_up(site: &Site, node: &NodeName) -> Result<Etcd, 
     let members = site.plan.etcd_nodes();
     let signs = members.map(|other| sign_of_quorum(site, &other.name));
     match join_all(signs).await.into_iter().flatten().next() {
-        Some(sign) => Err(kept(node, sign)),
+        Some(sign) => Err(left_unchanged_error(node, sign)),
         None => Ok(etcd),
     }
 }
@@ -212,7 +212,7 @@ pub(crate) async fn set_aside(
 ) -> Result<(), ReconcileError> {
     let etcd = observe_before_giving_up(site, node).await?;
     if etcd.progress(node).is_some() {
-        return Err(kept(node, "its etcd member answers"));
+        return Err(left_unchanged_error(node, "its etcd member answers"));
     }
     if !etcd.quorum && !backup {
         require_survivor(site, node, lost).await?;
@@ -222,7 +222,7 @@ pub(crate) async fn set_aside(
         .filter(|_| etcd.quorum)
         .map(|member| etcd.can_lose(member))
     {
-        return Err(kept(node, why));
+        return Err(left_unchanged_error(node, why));
     }
     if planned(site, node)?.kind() == NodeKind::Host {
         set_member_aside(site, node).await?;
@@ -250,7 +250,7 @@ async fn require_survivor(
             Err(error) => why += &format!("; {}", chain(&error)),
         }
     }
-    Err(kept(node, why))
+    Err(left_unchanged_error(node, why))
 }
 
 /// Stops the control plane of a host node, moves its etcd data aside and resets it, so that it can join again. Nothing
@@ -279,12 +279,12 @@ pub(crate) async fn force_new_cluster(
 ) -> Result<Survivor, ReconcileError> {
     let etcd = observe_before_giving_up(site, node).await?;
     if etcd.quorum {
-        return Err(kept(node, "etcd has a quorum again"));
+        return Err(left_unchanged_error(node, "etcd has a quorum again"));
     }
     // A running member may not have read its damaged pages yet.
     let on_disk = match check_database(site, node).await? {
         Database::Sound(revision) => revision,
-        database => return Err(kept(node, database.to_string())),
+        database => return Err(left_unchanged_error(node, database.to_string())),
     };
     // A member that started after the quorum was lost does not answer.
     let status = etcd.statuses.get(node);
@@ -293,7 +293,7 @@ pub(crate) async fn force_new_cluster(
     for other in others.filter(|other| etcd.revision_of(other) > Some(revision)) {
         if !matches!(check_database(site, other).await, Ok(Database::Damaged(_))) {
             let why = format!("the etcd member on {other} has newer data");
-            return Err(kept(node, why));
+            return Err(left_unchanged_error(node, why));
         }
     }
     let term = status.map_or(String::new(), |status| format!(" of term {}", status.term));
@@ -306,11 +306,11 @@ pub(crate) async fn force_new_cluster(
     let servers = site.plan.control_plane().filter(|node| node.external_etcd);
     let sessions = servers.filter_map(|node| site.nodes.get(&node.name));
     join_all(sessions.map(|session| session.script(KILL_CONTROL_PLANE).run())).await;
-    let restore =
-        script_file!("../scripts/force-new-etcd-cluster.sh").with(new_cluster_flags(revision));
+    let restore = script_file!("../scripts/force-new-etcd-cluster.sh")
+        .with_arguments(new_cluster_flags(revision));
     let script = shell::with_prelude(&[KEEP], &restore);
     let script = adopted::with_etcdutl(site, node, &script).await?;
-    kubeadm::outlive(site, node, "etcdutl snapshot restore", &script).await?;
+    kubeadm::run_detached(site, node, "etcdutl snapshot restore", &script).await?;
     Ok(Survivor {
         node: node.clone(),
         revision,

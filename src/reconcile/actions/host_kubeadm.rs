@@ -32,7 +32,7 @@ pub(super) fn keeping_owners_files(plan: &Plan, reset: &str) -> String {
     let [save, restore] = ["save", "restore"].map(|mode| {
         let own = [mode, "/etc/kubernetes", KEPT].into_iter();
         let arguments = own.chain(kubeadms.iter().map(String::as_str));
-        script_file!("../scripts/keep-owners-files.sh").with(arguments)
+        script_file!("../scripts/keep-owners-files.sh").with_arguments(arguments)
     });
     format!("{save}{reset}{restore}")
 }
@@ -60,8 +60,8 @@ mod tests {
         let keep = |mode: &str| {
             let own = [mode, directory.as_str(), archive.as_str()].map(str::to_owned);
             let listed = kubeadms.map(|file| format!("{directory}/{file}"));
-            let script =
-                script_file!("../scripts/keep-owners-files.sh").with([own, listed].concat());
+            let script = script_file!("../scripts/keep-owners-files.sh")
+                .with_arguments([own, listed].concat());
             let mut shell = Command::new("sh");
             shell.args(["-euc", &script]).env("REGENT_PKI", path("pki"));
             assert!(shell.status().unwrap().success(), "{mode}");

@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use camino::Utf8Path;
-use regent_infra::node::{script_file, sending};
+use regent_infra::node::{script_file, transfer_deadline};
 use regent_infra::site::Site;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
@@ -39,7 +39,7 @@ pub(crate) fn archives_for<'a>(
 
 /// Loads the archives that the node does not have.
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
-    let timeouts = ObserveTimeouts::of(site);
+    let timeouts = ObserveTimeouts::of(&site.plan);
     let (session, node) = (session(site, name)?, planned(site, name)?);
     let guest = look::at(session, node, &site.plan, timeouts).await;
     let addons = site.plan.addon_archives(node);
@@ -98,7 +98,7 @@ pub async fn import_everywhere(
 ///
 /// # Errors
 /// When the store lacks the image, or the import fails.
-pub async fn give_image(
+pub async fn import_own_image(
     site: &Site,
     name: &NodeName,
     reference: &str,
@@ -115,7 +115,7 @@ pub async fn give_image(
 }
 
 /// Imports the archive of one of regent's images on any node, unless the node has that image.
-pub async fn give_archive(
+pub async fn import_own_archive(
     site: &Site,
     name: &NodeName,
     reference: &str,
@@ -165,7 +165,7 @@ fn unreadable(archive: &ImageArchive, source: io::Error) -> ReconcileError {
 }
 
 /// Where regent puts crictl on a node that has none.
-pub(super) fn lent_crictl() -> String {
+pub(super) fn own_crictl_path() -> String {
     format!("{LENT}/crictl")
 }
 
@@ -175,8 +175,12 @@ pub(super) async fn pull(
     node: &NodeName,
     image: &str,
 ) -> Result<Option<String>, ReconcileError> {
-    let arguments = [&PULL_TIMEOUT.as_secs().to_string(), &lent_crictl(), image];
-    let script = script_file!("../scripts/pull-cluster-image.sh").with(arguments);
+    let arguments = [
+        &PULL_TIMEOUT.as_secs().to_string(),
+        &own_crictl_path(),
+        image,
+    ];
+    let script = script_file!("../scripts/pull-cluster-image.sh").with_arguments(arguments);
     let pull = session(site, node)?.script(script);
     let output = pull.deadline(PULL_TIMEOUT * 2).output().await?;
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -203,7 +207,7 @@ pub(super) async fn import(
     let import = session(site, name)?.command(words);
     import
         .stdin_file(file)
-        .deadline(sending(length))
+        .deadline(transfer_deadline(length))
         .run()
         .await?;
     Ok(())

@@ -33,7 +33,7 @@ use tokio::sync::Mutex;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm::{self, CONFIG};
 use crate::actions::{drain, images, renew, restart};
-use crate::lookup::{holds, kept, known, node_file, planned, run_script, session};
+use crate::lookup::{holds, known, left_unchanged_error, node_file, planned, run_script, session};
 use crate::observe::observe_etcd;
 use crate::operations::adopted::LENT;
 use crate::operations::backup::BACK_UP_SOON;
@@ -187,7 +187,7 @@ async fn check_quorum_without(site: &Site, node: &NodePlan) -> Result<(), Reconc
     let may_stop = etcd.can_lose(member).and_then(|()| etcd.can_miss(member));
     may_stop.map_err(|why| {
         let why = format!("the upgrade restarts its etcd member, but {why}");
-        kept(&node.name, why)
+        left_unchanged_error(&node.name, why)
     })
 }
 
@@ -249,14 +249,15 @@ async fn restart_with_new_version(
         format!("rm -rf {LENT}"),
         BACK_UP_SOON.to_owned(),
     ]);
-    kubeadm::outlive(site, &node.name, "kubeadm upgrade node", &steps.join("\n")).await
+    kubeadm::run_detached(site, &node.name, "kubeadm upgrade node", &steps.join("\n")).await
 }
 
 /// Writes kubeadm's configuration to the node, and returns the script that generates the static pods from it.
 async fn regenerate_static_pods(site: &Site, node: &NodePlan) -> Result<String, ReconcileError> {
     let config = restored_config(site, &node.name, &random_secrets()?)?;
     run_script(site, &node.name, kubeadm::write(CONFIG, &config)).await?;
-    Ok(script_file!("../scripts/regenerate-static-pods.sh").with([CONFIG, etcd_topology(node)]))
+    Ok(script_file!("../scripts/regenerate-static-pods.sh")
+        .with_arguments([CONFIG, etcd_topology(node)]))
 }
 
 /// The argument that tells a script whether the node runs an etcd member.

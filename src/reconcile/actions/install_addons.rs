@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use regent_clients::kubernetes::{Kubernetes, KubernetesError, retry};
 use regent_infra::site::Site;
 use regent_model::event::chain;
-use regent_model::node_time;
 use regent_model::plan::render::addons::{LABEL, objects};
 use regent_model::plan::{Addon, Plan};
 use regent_model::sha256::Sha256;
@@ -164,7 +163,7 @@ async fn retry_for_object<T, F: Future<Output = Result<T, KubernetesError>>>(
             Ok(Err(error)) => {
                 // An API server that has just started denies every request.
                 let warming_up = error.is_forbidden() && node_time::since(started) < WARM_UP;
-                if !(error.may_pass() || warming_up) || !wait.again().await {
+                if !(error.may_pass() || warming_up) || !wait.pause_for_retry().await {
                     break chain(&error);
                 }
             }

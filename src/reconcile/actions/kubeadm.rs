@@ -111,7 +111,7 @@ pub(crate) async fn run_after(
     let own_api = run.api.map(|address| format!("{address}:{port}"));
     let kubeadm = format!("kubeadm {}", run.arguments);
     let steps = shell::all_of([&*kubeadm].into_iter().chain(run.then));
-    let body = script_file!("../scripts/run-kubeadm-steps.sh").with([
+    let body = script_file!("../scripts/run-kubeadm-steps.sh").with_arguments([
         CONFIG,
         flush,
         &own_api.unwrap_or_default(),
@@ -126,7 +126,7 @@ pub(crate) async fn run_after(
 }
 
 /// Runs any shell text under `sh -eu` in kubeadm's unit: it continues if regent dies, and the next run waits for it.
-pub(crate) async fn outlive(
+pub(crate) async fn run_detached(
     site: &Site,
     node: &NodeName,
     what: &'static str,
@@ -148,7 +148,7 @@ async fn in_unit(
         "export {KUBE_ENV} {}\n{unit}",
         site.plan.layout.environment()
     );
-    let run = script_file!("../scripts/run-in-kubeadm-unit.sh").with([unit]);
+    let run = script_file!("../scripts/run-in-kubeadm-unit.sh").with_arguments([unit]);
     // The first line is all that logs and errors show of the script.
     let script = format!(": {}\n{clear_log}{first}{run}", quoted(what.split(' ')));
     let script = session(site, node)?
@@ -219,7 +219,7 @@ pub(crate) async fn reset(
             &shell::function("archive_data_without_wal", WITHOUT_LOG),
             &shell::function("clear_interrupted_restore", KEEP),
         ],
-        &script_file!("../scripts/reset-kubeadm-node.sh").with([mode, etcd]),
+        &script_file!("../scripts/reset-kubeadm-node.sh").with_arguments([mode, etcd]),
     );
     let script = match site.lab.place().kind(node).is_host() {
         true => super::host_kubeadm::keeping_owners_files(&site.plan, &script),

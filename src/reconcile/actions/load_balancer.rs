@@ -8,7 +8,6 @@ use futures::future::join_all;
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, Plan};
 
@@ -25,7 +24,7 @@ pub(crate) const RUNS_AS_IT_IS: &str = include_str!("../scripts/services-are-cur
 fn reload(plan: &Plan, node: &NodePlan) -> String {
     let (own, endpoint) = (node.address.to_string(), plan.network.endpoint.to_string());
     let balancer = Balancer::of(node);
-    let reload = script_file!("../scripts/reload-load-balancer.sh").with([
+    let reload = script_file!("../scripts/reload-load-balancer.sh").with_arguments([
         own.as_str(),
         &endpoint,
         balancer.ca,
@@ -82,7 +81,7 @@ fn busiest(csv: &str) -> Option<NodeName> {
 
 /// Returns the load balancers that hold the control plane endpoint's address. A healthy cluster has exactly one.
 pub async fn endpoint_holders(site: &Site) -> Vec<NodeName> {
-    let timeouts = ObserveTimeouts::to_tell(site.plan.driver);
+    let timeouts = ObserveTimeouts::for_status(&site.plan);
     let looks = site.plan.load_balancers().map(|node| async move {
         let observed = look::at(site.node(&node.name)?, node, &site.plan, timeouts).await;
         observed
@@ -113,7 +112,7 @@ pub(crate) async fn leave_out(site: &Site, server: &NodeName) {
     let seconds = DRAIN_SECONDS.to_string();
     let drains = site.plan.load_balancers().filter_map(|node| {
         let arguments = [server.as_str(), Balancer::of(node).socket, &seconds];
-        let script = script_file!("../scripts/drain-haproxy-server.sh").with(arguments);
+        let script = script_file!("../scripts/drain-haproxy-server.sh").with_arguments(arguments);
         let drain = site.node(&node.name)?.script(script);
         Some(drain.deadline(HAPROXY_TIMEOUT).run())
     });
@@ -132,7 +131,7 @@ pub(crate) async fn hold_requests(site: &Site) {
     let endpoint = site.plan.network.endpoint.to_string();
     let holds = site.plan.load_balancers().filter_map(|node| {
         let arguments = [Balancer::of(node).haproxy, &endpoint, HOLD_SECONDS];
-        let script = script_file!("../scripts/hold-requests.sh").with(arguments);
+        let script = script_file!("../scripts/hold-requests.sh").with_arguments(arguments);
         let hold = site.node(&node.name)?.script(script);
         Some(hold.deadline(HAPROXY_TIMEOUT).run())
     });
@@ -146,7 +145,7 @@ pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), Reconc
     if let Some(node) = known(site, name).ok().filter(NodePlan::balances) {
         let balancer = Balancer::of(&node);
         let units = [balancer.keepalived, balancer.haproxy];
-        let stop = script_file!("../scripts/stop-load-balancer.sh").with(units);
+        let stop = script_file!("../scripts/stop-load-balancer.sh").with_arguments(units);
         let command = session(site, name)?.script(stop).deadline(HAPROXY_TIMEOUT);
         let _ = command.run().await;
     }

@@ -8,7 +8,6 @@ use regent_infra::node::Node;
 use regent_infra::site::Site;
 use regent_model::config::yaml;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::wait::Wait;
 use serde_json::Value;
 
@@ -63,7 +62,7 @@ pub(crate) async fn apply(site: &Site, kubernetes: &Kubernetes) -> Result<(), Re
         true => &with_missing_objects(kubernetes, &site.plan.manifests).await,
         false => &site.plan.manifests,
     };
-    let member = control_plane::member(site).await?;
+    let member = control_plane::working_control_plane_node(site).await?;
     apply_all(session(site, &member)?, &member, manifests).await?;
     Ok(kubernetes
         .set_config_value("kube-system", RECORD, KEY, &fingerprint)
@@ -116,7 +115,7 @@ async fn apply_all(
             && refused
                 .iter()
                 .any(|(_, message)| !is_transient(message, &created));
-        if hopeless || !wait.again().await {
+        if hopeless || !wait.pause_for_retry().await {
             let mut all = Vec::new();
             for (manifest, message) in refused {
                 all.extend(errors_by_document(session, manifest, message).await?);

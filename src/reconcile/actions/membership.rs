@@ -13,7 +13,6 @@ use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
 use regent_model::wait::{self, Wait};
 
@@ -21,7 +20,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_damage::Starts;
 use crate::actions::kubeadm::{self, Spare};
 use crate::actions::{control_plane, etcd_data, load_balancer};
-use crate::lookup::{kept, known, leaving, planned, run_script, session};
+use crate::lookup::{known, leaving, left_unchanged_error, planned, run_script, session};
 use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{Etcd, Stage};
 use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
@@ -50,12 +49,13 @@ pub(crate) async fn remove_etcd_member(
     loop {
         let etcd = observe_etcd(site, &[]).await;
         let Some(members) = etcd.members.as_ref().filter(|_| etcd.quorum) else {
-            return Err(kept(node, "etcd has no quorum now"));
+            return Err(left_unchanged_error(node, "etcd has no quorum now"));
         };
         let Some(member) = members.iter().find(|member| member.peer == peer) else {
             return Ok(());
         };
-        etcd.can_lose(member).map_err(|why| kept(node, why))?;
+        etcd.can_lose(member)
+            .map_err(|why| left_unchanged_error(node, why))?;
         if let Some(going) = going.filter(|_| node_time::since(began) < stream::JAM_TIMEOUT)
             && stream::is_jammed(site, &etcd, going).await
         {
@@ -67,8 +67,8 @@ pub(crate) async fn remove_etcd_member(
         let other = others.find(|other| {
             etcd::peer_url(other.address) != *peer && etcd.takes_changes(&other.name)
         });
-        let other = other.ok_or_else(|| kept(node, "no other member answers"))?;
-        let client = client(site, ObserveTimeouts::of(site).api).await?;
+        let other = other.ok_or_else(|| left_unchanged_error(node, "no other member answers"))?;
+        let client = client(site, ObserveTimeouts::of(&site.plan).api).await?;
         if let (true, Some(going), Some(to)) = (etcd.leads(member), going, etcd.member(other)) {
             // If this fails, the others elect a leader a second after the removal.
             let at = etcd::client_address(going.address);
@@ -80,7 +80,7 @@ pub(crate) async fn remove_etcd_member(
         {
             Ok(()) => return Ok(()),
             Err(error) if node_time::since(began) > REMOVAL_TIMEOUT => {
-                return Err(kept(node, chain(&error)));
+                return Err(left_unchanged_error(node, chain(&error)));
             }
             Err(_) => node_time::sleep(Duration::from_secs(1)).await,
         }
@@ -90,7 +90,7 @@ pub(crate) async fn remove_etcd_member(
 /// Whether kubeadm is running on the node or has joined it since the planner's observation. A kubeadm can outlive an
 /// earlier run. The next observation sees the result.
 async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
-    let timeouts = ObserveTimeouts::of(site);
+    let timeouts = ObserveTimeouts::of(&site.plan);
     let Ok(observed) = look::at(session(site, &node.name)?, node, &site.plan, timeouts).await
     else {
         return Ok(false);
@@ -99,7 +99,7 @@ async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError
         Stage::Blank | Stage::Partial => false,
         Stage::Busy => true,
         Stage::Whole => {
-            let ours = observed.ca == kubernetes::trusted(&site.kubeconfig());
+            let ours = observed.ca == kubernetes::trusted_ca(&site.kubeconfig());
             ours && observed.ended().next().is_none()
         }
     })
@@ -114,8 +114,10 @@ pub(crate) async fn reset(site: &Site, node: &NodeName) -> Result<(), ReconcileE
             return Ok(());
         }
         // Without another control-plane node, this one may have the only copy of the cluster's CA.
-        let only =
-            plan.role == NodeRole::ControlPlane && control_plane::member(site).await.is_err();
+        let only = plan.role == NodeRole::ControlPlane
+            && control_plane::working_control_plane_node(site)
+                .await
+                .is_err();
         let spare = if only {
             Spare::Authority
         } else {
@@ -137,7 +139,7 @@ pub(crate) async fn reset(site: &Site, node: &NodeName) -> Result<(), ReconcileE
             etcd_data::check_superseded(site, node, &others).await?;
             kubeadm::reset(site, node, Spare::Nothing).await
         }
-        _ if kubeadm::has_data(site, node).await? => Err(kept(
+        _ if kubeadm::has_data(site, node).await? => Err(left_unchanged_error(
             node,
             "it has etcd data, and no quorum of other members answers",
         )),
@@ -155,15 +157,17 @@ async fn check_etcd_does_not_need(
     node: &NodeName,
 ) -> Result<Etcd, ReconcileError> {
     if site.plan.node(node).is_some() {
-        return Err(kept(node, "it is still in cluster.yaml"));
+        return Err(left_unchanged_error(node, "it is still in cluster.yaml"));
     }
     let etcd = observe_etcd(site, &[]).await;
     match (&etcd.members, kubernetes) {
-        (Some(_), _) if !etcd.quorum => return Err(kept(node, "etcd has no quorum now")),
-        (Some(members), _) if members.iter().any(|member| member.name == node.as_str()) => {
-            return Err(kept(node, "it is still an etcd member"));
+        (Some(_), _) if !etcd.quorum => {
+            return Err(left_unchanged_error(node, "etcd has no quorum now"));
         }
-        (None, Some(_)) => return Err(kept(node, "etcd does not answer")),
+        (Some(members), _) if members.iter().any(|member| member.name == node.as_str()) => {
+            return Err(left_unchanged_error(node, "it is still an etcd member"));
+        }
+        (None, Some(_)) => return Err(left_unchanged_error(node, "etcd does not answer")),
         _ => {}
     }
     Ok(etcd)
@@ -192,7 +196,7 @@ pub(crate) async fn remove(
         .as_ref()
         .filter(|plan| plan.kind().is_installed_by_regent());
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
-        let timeouts = ObserveTimeouts::of(site);
+        let timeouts = ObserveTimeouts::of(&site.plan);
         let look = etcd_data::check_superseded(site, node, &etcd);
         match timeouts.heard(plan.address, DISK_READ_TIMEOUT, look).await {
             Some(Err(kept @ ReconcileError::Kept { .. })) => return Err(kept),
@@ -293,9 +297,9 @@ pub(crate) async fn register(
 /// Gives a Node kubeadm's control-plane labels and taint. Called only if the role label is missing, so a taint that a
 /// user has removed stays removed.
 pub(crate) async fn mark(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let on = control_plane::member(site).await?;
-    let script =
-        script_file!("../scripts/mark-control-plane-node.sh").with([node.as_str(), CONTROL_PLANE]);
+    let on = control_plane::working_control_plane_node(site).await?;
+    let script = script_file!("../scripts/mark-control-plane-node.sh")
+        .with_arguments([node.as_str(), CONTROL_PLANE]);
     run_script(site, &on, script).await?;
     Ok(())
 }
@@ -315,7 +319,10 @@ pub(crate) async fn await_etcd(site: &Site, nodes: &[NodeName]) -> BTreeMap<Node
         };
         // If the quorum is lost, every remaining member has reported its state by now.
         let settled = etcd.quorum || (etcd.members.is_some() && !etcd.can_agree());
-        if (settled && nodes.all(is_done)) || starts.rule_out_quorum() || !wait.again().await {
+        if (settled && nodes.all(is_done))
+            || starts.rule_out_quorum()
+            || !wait.pause_for_retry().await
+        {
             return match etcd.quorum {
                 true => BTreeMap::new(),
                 false => starts.check_disks(site).await,
@@ -332,7 +339,7 @@ pub(crate) async fn await_api(site: &Site, kubernetes: &Kubernetes) -> Result<()
         if error.is_forbidden() && admin_lacks_permissions(kubernetes).await {
             break;
         }
-        if !wait.again().await {
+        if !wait.pause_for_retry().await {
             return Err(error.into());
         }
     }

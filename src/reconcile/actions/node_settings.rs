@@ -13,7 +13,6 @@ use regent_infra::site::Site;
 use regent_model::config::Taint;
 use regent_model::event::{abridged, chain};
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
 use regent_model::wait::Wait;
 
@@ -68,7 +67,9 @@ fn record(site: &Site, node: &NodeName, settings: LabelsAndTaints) -> Result<(),
 }
 
 fn pending(site: &Site, node: &NodeName) -> Option<LabelsAndTaints> {
-    let settings = site.lab.with_record(|it| it.to_bear.get(node).cloned());
+    let settings = site
+        .lab
+        .with_record(|it| it.labels_and_taints.get(node).cloned());
     settings.filter(|settings| !settings.applied)
 }
 
@@ -160,7 +161,11 @@ fn peers_in(record: &Record, wanted: &Plan, nodes: &[NodeStatus], node: &NodePla
     let mut all: BTreeMap<_, LabelsAndTaints> =
         live.map(|node| (node.name.clone(), node.into())).collect();
     let mut joining = BTreeMap::new();
-    for (name, settings) in record.to_bear.iter().filter(|(_, one)| !one.applied) {
+    for (name, settings) in record
+        .labels_and_taints
+        .iter()
+        .filter(|(_, one)| !one.applied)
+    {
         let settings = settings.clone();
         if settings.added {
             all.remove(name.as_str());
@@ -201,13 +206,13 @@ pub(super) fn registration(site: &Site, node: &NodePlan) -> (NodePlan, Option<St
         effect: "NoSchedule".to_owned(),
     });
     let forget = script_file!("../scripts/forget-registration-taint.sh");
-    (node, Some(forget.with([JOINING])))
+    (node, Some(forget.with_arguments([JOINING])))
 }
 
 /// Applies the settings of nodes that an interrupted run has left with the taint [`JOINING`], which keeps CoreDNS away too.
 /// [`finish`] retries what fails here.
 pub(super) async fn release_joined(site: &Site, kubernetes: &Kubernetes) {
-    for (name, settings) in site.lab.with_record(|it| it.to_bear.clone()) {
+    for (name, settings) in site.lab.with_record(|it| it.labels_and_taints.clone()) {
         if settings.keeps_pods_away() && site.plan.node(&name).is_some() {
             let _ = apply(site, kubernetes, &name).await;
         }
@@ -236,7 +241,9 @@ pub(crate) async fn while_joining(
     }
     let limit = early.map_or(Duration::ZERO, |_| REGISTRATION);
     let wait = Wait::new(limit, POLL);
-    while matches!(apply(site, &kubernetes, node).await, Ok(false)) && wait.again().await {}
+    while matches!(apply(site, &kubernetes, node).await, Ok(false)) && wait.pause_for_retry().await
+    {
+    }
     Ok(())
 }
 
@@ -276,7 +283,7 @@ async fn patch(
     for key in settings.invalid_at(planned(site, node)?.address) {
         settings.annotations.remove(&key);
     }
-    Ok(retry(|| kubernetes.give_back(node, &settings, &plans)).await?)
+    Ok(retry(|| kubernetes.restore_labels_and_taints(node, &settings, &plans)).await?)
 }
 
 /// Tells the user about applied settings that they may not expect.
@@ -309,7 +316,7 @@ pub(crate) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     let mut registered = Vec::new();
     let (record, plan) = (site.lab.record(), site.plan.indexed());
     let converted = record.converting.map(|it| it.from);
-    for (name, settings) in record.to_bear {
+    for (name, settings) in record.labels_and_taints {
         match plan.node(&name) {
             // Its host node has yet to join.
             None if converted.as_ref() == Some(&name) => {}

@@ -9,7 +9,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_data::WITHOUT_LOG;
 use crate::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
 use crate::actions::{control_plane, kubeadm, shell};
-use crate::lookup::{kept, node_file, planned, session};
+use crate::lookup::{left_unchanged_error, node_file, planned, session};
 use crate::observe::observe_etcd;
 use crate::operations::adopted;
 use crate::operations::backup::OpenedBackup;
@@ -25,13 +25,13 @@ pub(crate) async fn recover(
     backup: &OpenedBackup,
 ) -> Result<Survivor, ReconcileError> {
     if observe_etcd(site, &[]).await.members.is_some() {
-        return Err(kept(
+        return Err(left_unchanged_error(
             node,
             "an etcd member answers, so the backup is not restored",
         ));
     }
     if kubeadm::has_data(site, node).await? {
-        return Err(kept(
+        return Err(left_unchanged_error(
             node,
             "it has etcd data, so the backup is not restored",
         ));
@@ -45,10 +45,10 @@ pub(crate) async fn recover(
     let arguments = [SNAPSHOT.to_owned(), node.to_string(), peer]
         .into_iter()
         .chain(flags);
-    let restore = script_file!("../scripts/restore-etcd-snapshot.sh").with(arguments);
+    let restore = script_file!("../scripts/restore-etcd-snapshot.sh").with_arguments(arguments);
     let script = shell::with_prelude(&[KEEP, WITHOUT_LOG], &restore);
     let script = adopted::with_etcdutl(site, node, &script).await?;
-    kubeadm::outlive(site, node, "etcdutl snapshot restore", &script).await?;
+    kubeadm::run_detached(site, node, "etcdutl snapshot restore", &script).await?;
     Ok(Survivor {
         node: backup.about.node.clone(),
         revision: backup.about.revision,

@@ -43,7 +43,8 @@ fn remove_damaged_files(layout: &Layout, node: &NodePlan) -> String {
     let mut names = made_on(node, &DERIVED);
     names.retain(|file| file.ends_with(".crt"));
     let certificates = Vec::from_iter(names.iter().map(|name| layout.kubeadm_file(name)));
-    let remove = script_file!("../scripts/remove-damaged-kubeadm-files.sh").with(&certificates);
+    let remove =
+        script_file!("../scripts/remove-damaged-kubeadm-files.sh").with_arguments(&certificates);
     // A node that is restored from a backup has only its keys, and those may be elsewhere.
     let enter = "mkdir -p /etc/kubernetes; cd /etc/kubernetes";
     let mut script = shell::with_prelude(&[CUT_SHORT, enter], &remove);
@@ -53,7 +54,7 @@ fn remove_damaged_files(layout: &Layout, node: &NodePlan) -> String {
         script += &etcd_data::remove_bootstrapping_pod();
     }
     let listed = [KUBELET.to_owned()].into_iter().chain(certificates);
-    script + &script_file!("../scripts/list-remaining-kubeadm-files.sh").with(listed)
+    script + &script_file!("../scripts/list-remaining-kubeadm-files.sh").with_arguments(listed)
 }
 
 /// kubeadm's phase that writes a static pod's file: `etcd`, `control-plane/apiserver`.
@@ -137,7 +138,7 @@ pub(crate) async fn renew(site: &Site, node: &NodeName) -> Result<(), ReconcileE
 /// Updates regent's copy of the admin kubeconfig, unless the node belongs to another cluster by now.
 async fn refresh_kubeconfig(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let ca = session(site, node)?.read_ca().await?;
-    match is_foreign(kubernetes::trusted(&site.kubeconfig()).as_deref(), &ca) {
+    match is_foreign(kubernetes::trusted_ca(&site.kubeconfig()).as_deref(), &ca) {
         true => Ok(()),
         false => fetch_kubeconfig(site, node).await,
     }
@@ -196,10 +197,10 @@ async fn run_renewal(
     let files = install_script() + &kubeadm::write(CONFIG, &config);
     session.script(files).run().await?;
     let afterwards = if restart { "restart" } else { "norestart" };
-    let script =
-        script_file!("../scripts/renew-and-restart.sh").with([SCRIPT, CONFIG, name, afterwards]);
+    let script = script_file!("../scripts/renew-and-restart.sh")
+        .with_arguments([SCRIPT, CONFIG, name, afterwards]);
     let script = restart::stopping(&CONTROL_PLANE_PROGRAMS, &script);
-    kubeadm::outlive(site, node, "kubeadm certs renew", &script).await
+    kubeadm::run_detached(site, node, "kubeadm certs renew", &script).await
 }
 
 /// Issues an API server certificate with every planned name in [`ASIDE`], which must have the CA, and moves it over the
@@ -212,10 +213,11 @@ pub(crate) async fn certify(site: &Site, node: &NodeName) -> Result<(), Reconcil
             .await?;
         plan.extra_sans.extend(certificate::names(&old));
     }
-    let config = render::kubeadm::aside(&plan, own, &random_secrets()?)?;
+    let config = render::kubeadm::init_with_staged_certificates(&plan, own, &random_secrets()?)?;
     let ca = session(site, node)?.read_ca().await?;
     let attach = cross::keep(site, own, &ca, &format!("{ASIDE}/apiserver.crt")).await?;
-    let install = script_file!("../scripts/install-apiserver-certificate.sh").with([ASIDE]);
+    let install =
+        script_file!("../scripts/install-apiserver-certificate.sh").with_arguments([ASIDE]);
     let then = shell::all_of(attach.into_iter().chain([install]));
     let run = Invocation {
         what: "kubeadm init phase certs apiserver",

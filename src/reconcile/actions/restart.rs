@@ -16,7 +16,7 @@ use regent_model::wait::Late;
 
 use crate::ReconcileError;
 use crate::actions::{kubeadm, load_balancer, shell};
-use crate::lookup::{kept, run_script, session};
+use crate::lookup::{left_unchanged_error, run_script, session};
 use crate::observe::{ObserveTimeouts, client, observe_etcd};
 
 pub(crate) const ETCD: &str = "etcd";
@@ -42,7 +42,7 @@ pub(super) fn components(node: &NodePlan) -> Vec<&'static str> {
 
 /// The script that stops these static pods' processes, each before what it depends on.
 pub(crate) fn stop(components: &[&str]) -> String {
-    script_file!("../scripts/stop-components.sh").with(components)
+    script_file!("../scripts/stop-components.sh").with_arguments(components)
 }
 
 /// Gives a script [`stop`] as the function `stop_components`.
@@ -108,9 +108,9 @@ pub(super) async fn with_staged_files(
     arguments.extend(files.iter().map(|file| file.path.as_str()));
     let script = stopping(
         &stopped,
-        &script_file!("../scripts/apply-settings.sh").with(arguments),
+        &script_file!("../scripts/apply-settings.sh").with_arguments(arguments),
     );
-    let unit = pin!(kubeadm::outlive(
+    let unit = pin!(kubeadm::run_detached(
         site,
         name,
         "the restart with new files",
@@ -121,7 +121,7 @@ pub(super) async fn with_staged_files(
         // The script ends first only after it has put the old files back.
         Either::Right((ended, _)) => {
             ended?;
-            return Err(kept(
+            return Err(left_unchanged_error(
                 name,
                 "an earlier run's change was still being undone; run the command again",
             ));
@@ -147,7 +147,7 @@ async fn hand_over_leadership(site: &Site, node: &NodePlan) -> Result<(), Reconc
     if etcd.is_led_by(node)
         && let Some(successor) = successor.and_then(|it| etcd.member(it))
     {
-        let client = client(site, ObserveTimeouts::of(site).api).await?;
+        let client = client(site, ObserveTimeouts::of(&site.plan).api).await?;
         load_balancer::hold_requests(site).await;
         if let Err(error) = client
             .move_leader(client_address(node.address), successor.id)

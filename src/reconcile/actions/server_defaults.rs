@@ -43,7 +43,8 @@ pub(super) fn pin_images(plan: &Plan, node: &NodePlan) -> String {
         return String::new();
     }
     let archives = plan.images.iter().chain(plan.addon_archives(node));
-    script_file!("../scripts/pin-images.sh").with(archives.flat_map(|archive| &archive.names))
+    script_file!("../scripts/pin-images.sh")
+        .with_arguments(archives.flat_map(|archive| &archive.names))
 }
 
 /// Updates one kubelet at a time, and then the ConfigMap, which therefore tells whether any is left. Returns whether
@@ -65,7 +66,7 @@ async fn protect_disks(
         let Some(own) = without_lab_settings(plan, &own) else {
             continue;
         };
-        let protect = script_file!("../scripts/protect-disk.sh").with([own]);
+        let protect = script_file!("../scripts/protect-disk.sh").with_arguments([own]);
         let full = run_script(site, name, pin_images(plan, node) + &protect).await?;
         if full.trim().is_empty() {
             site.events.note(format!(
@@ -150,7 +151,6 @@ imageGCHighThresholdPercent: 100
 imageMaximumGCAge: 0s
 ";
 
-    /// IMAGE-GC
     #[test]
     fn an_existing_cluster_gets_image_garbage_collection() {
         let plan = planned(|_| {});

@@ -104,15 +104,16 @@ fn reload(node: &NodePlan) -> &'static str {
 fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     let in_image = script_file!("../scripts/apply-node-files.sh");
     let mut script = match node.kind() {
-        NodeKind::Lab => in_image.with(["networkd", reload(node)]),
-        NodeKind::ServerContainer => in_image.with(["pod-routes", "reload"]),
+        NodeKind::Lab => in_image.with_arguments(["networkd", reload(node)]),
+        NodeKind::ServerContainer => in_image.with_arguments(["pod-routes", "reload"]),
         NodeKind::Host | NodeKind::Adopted => {
             let paths = node.files.iter().map(|file| &file.path);
-            script_file!("../scripts/apply-host-files.sh").with(paths)
+            script_file!("../scripts/apply-host-files.sh").with_arguments(paths)
         }
     };
     if !node.kind().is_on_server() && !node.files.iter().any(|file| file.path == HOSTS_FILE) {
-        script += &script_file!("../scripts/remove-marked-file.sh").with([HOSTS_FILE, HOSTS_MARK]);
+        script += &script_file!("../scripts/remove-marked-file.sh")
+            .with_arguments([HOSTS_FILE, HOSTS_MARK]);
     }
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
@@ -129,7 +130,8 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
         );
     }
     script
-        + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
+        + &script_file!("../scripts/record-node-fingerprint.sh")
+            .with_arguments([fingerprint::of_node(node)])
 }
 
 const REMOVE_UNIT: ScriptFile = script_file!("../scripts/remove-unit.sh");
@@ -144,7 +146,7 @@ fn apply_backup_timer(node: &NodePlan) -> String {
     let [script, service, timer] = render::backup::FILES;
     match has_backup_timer(node) {
         true => format!("systemctl enable --quiet {TIMER}\nsystemctl restart {TIMER}\n"),
-        false => REMOVE_UNIT.with([timer, service, script]),
+        false => REMOVE_UNIT.with_arguments([timer, service, script]),
     }
 }
 
@@ -153,7 +155,7 @@ fn apply_service(node: &NodePlan, files @ [path, _]: [&str; 2]) -> String {
     let unit = path.rsplit('/').next().unwrap_or(path);
     match node.files.iter().any(|file| file.path == path) {
         true => format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n"),
-        false => REMOVE_UNIT.with(files),
+        false => REMOVE_UNIT.with_arguments(files),
     }
 }
 

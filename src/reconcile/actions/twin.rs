@@ -35,7 +35,7 @@ pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
 ///
 /// # Errors
 /// When the API, a control-plane node or an etcd member does not answer.
-pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), ReconcileError> {
+pub async fn separate_twin_secrets(site: &Site, deleted: bool) -> Result<(), ReconcileError> {
     let (events, encrypted) = (&site.events, !site.plan.secrets().is_none());
     if deleted {
         let kubernetes = connect_api(site).await?;

@@ -97,7 +97,7 @@ async fn await_nodes(kubernetes: &Kubernetes, joined: &[NodeName]) {
         joined.iter().any(|name| !nodes.contains_key(name.as_str()))
     };
     let wait = Wait::new(node_settings::REGISTRATION, PAUSE);
-    while kubernetes.nodes().await.is_ok_and(lack_one) && wait.again().await {}
+    while kubernetes.nodes().await.is_ok_and(lack_one) && wait.pause_for_retry().await {}
 }
 
 /// Waits until kube-proxy runs on these nodes. A CoreDNS pod that starts before it cannot reach the API, and backs off
@@ -107,7 +107,8 @@ async fn await_kube_proxy(kubernetes: &Kubernetes, joined: &[NodeName]) {
     while let Ok(pods) = kubernetes.pods("kube-system", "k8s-app=kube-proxy").await {
         let ready = pods.iter().filter(|pod| pod.ready);
         let nodes: BTreeSet<_> = ready.filter_map(|pod| pod.node.as_deref()).collect();
-        if joined.iter().all(|name| nodes.contains(name.as_str())) || !wait.again().await {
+        if joined.iter().all(|name| nodes.contains(name.as_str())) || !wait.pause_for_retry().await
+        {
             return;
         }
     }

@@ -21,8 +21,8 @@ pub(super) fn round(number: usize, wanted: &Plan, observed: &ObservedState, deci
         nodes.collect::<Vec<_>>().join(", ")
     );
     for check in &observed.checks {
-        if let Some(problem) = &check.missing {
-            tracing::debug!("round {number}: check {} fails: {problem}", check.name);
+        if let Some(problem) = &check.problem {
+            tracing::debug!("round {number}: check {} fails: {problem}", check.kind);
         }
     }
     for line in decision.explain() {

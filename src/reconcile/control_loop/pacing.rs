@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use regent_infra::provider::Capabilities;
 use regent_model::fan_out::NODES_AT_ONCE;
-use regent_model::node_time;
 use regent_model::plan::{NodeRole, Plan};
 use tokio::sync::{Semaphore, watch};
 

@@ -99,7 +99,7 @@ fn a_failed_scale_up_can_be_rolled_back() {
 struct SettlingCluster(RefCell<ObservedState>);
 
 impl ReconcileTarget for SettlingCluster {
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
         Ok(self.0.borrow().clone())
     }
 
@@ -185,7 +185,7 @@ async fn real_rounds_are_logged_and_simulated_ones_are_not() {
 struct FailingCluster(RefCell<Option<ObservedState>>);
 
 impl ReconcileTarget for FailingCluster {
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
         let observed = self.0.borrow_mut().take();
         observed.ok_or_else(|| ReconcileError::Mismatch("no libvirt".to_owned()))
     }

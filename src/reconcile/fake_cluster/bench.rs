@@ -181,7 +181,7 @@ impl Bench {
     /// Adds an unplanned node.
     pub(super) fn add(&self, node: &str) {
         self.provider
-            .bring(&node.parse().unwrap(), DomainState::Running);
+            .set_state(&node.parse().unwrap(), DomainState::Running);
     }
 
     pub(super) fn disk(&self, node: &str) -> Utf8PathBuf {

@@ -159,7 +159,7 @@ fn listen(address: Ipv4Addr) -> std::net::TcpListener {
     loop {
         match std::net::TcpListener::bind((address, SSH)) {
             Ok(listener) => return listener,
-            Err(error) => assert!(wait.again_blocking(), "{address}: {error}"),
+            Err(error) => assert!(wait.pause_for_retry_blocking(), "{address}: {error}"),
         }
     }
 }

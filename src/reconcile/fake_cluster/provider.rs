@@ -66,11 +66,11 @@ impl Memory {
     /// Stops a node permanently.
     pub(crate) fn break_down(&self, node: &NodeName) {
         self.broken.lock().unwrap().insert(node.clone());
-        self.bring(node, DomainState::Off);
+        self.set_state(node, DomainState::Off);
     }
 
     /// Sets a node's state, and returns whether it changed.
-    pub(crate) fn bring(&self, node: &NodeName, state: DomainState) -> bool {
+    pub(crate) fn set_state(&self, node: &NodeName, state: DomainState) -> bool {
         let mut nodes = self.nodes.lock().unwrap();
         let entry = nodes
             .entry(node.clone())
@@ -106,14 +106,14 @@ impl Provider for Memory {
             let mut boots = self.boots.lock().unwrap();
             boots.entry(node.name.clone()).or_insert_with(new);
             drop(boots);
-            Ok(self.bring(&node.name, DomainState::Running))
+            Ok(self.set_state(&node.name, DomainState::Running))
         }
         .boxed()
     }
 
     fn remove_node<'a>(&'a self, node: &'a NodeName, _: bool) -> Answer<'a, ()> {
         async {
-            self.bring(node, DomainState::Off);
+            self.set_state(node, DomainState::Off);
             self.nodes.lock().unwrap().remove(node);
             self.boots.lock().unwrap().remove(node);
             (self.listener)(node, Fate::Removed);
@@ -162,7 +162,7 @@ impl Provider for Memory {
     fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         async {
             if self.state(node) == DomainState::Off {
-                self.bring(node, DomainState::Running);
+                self.set_state(node, DomainState::Running);
             }
             Ok(())
         }
@@ -190,7 +190,7 @@ impl Provider for Memory {
                 });
             }
             let before = Instant::now();
-            self.bring(node, DomainState::Off);
+            self.set_state(node, DomainState::Off);
             Ok(before)
         }
         .boxed()

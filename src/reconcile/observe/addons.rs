@@ -61,7 +61,7 @@ pub(crate) async fn installed(
                     state.fingerprint.clear();
                     continue;
                 }
-                Err(error) if error.is_nobody_there() => return Err(error),
+                Err(error) if error.is_unanswered() => return Err(error),
                 // A broken add-on must not hide the rest of the API from the planner.
                 Err(_) => Value::Null,
             };
@@ -123,7 +123,7 @@ pub(crate) fn pending(plan: &Plan, installed: &BTreeMap<String, InstalledAddon>)
 
 /// The health check: what is missing or not ready.
 pub(super) fn problem(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let Some(api) = observed.api.seen() else {
+    let Some(api) = observed.api.observation() else {
         return Some("the API does not answer".to_owned());
     };
     let (mut incomplete, mut unready) = (Vec::new(), Vec::new());

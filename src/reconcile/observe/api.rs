@@ -5,7 +5,6 @@ use std::time::Duration;
 use regent_clients::kubernetes::{self, Kubernetes, KubernetesError};
 use regent_infra::site::Site;
 use regent_model::event::chain;
-use regent_model::node_time;
 
 use super::ObserveTimeouts;
 use crate::actions::manifests;
@@ -111,7 +110,7 @@ pub(super) fn kubeconfig(site: &Site) -> Kubeconfig {
     if !path.exists() {
         return Kubeconfig::Missing;
     }
-    match kubernetes::examine(&path, site.plan.endpoint()) {
+    match kubernetes::check_kubeconfig(&path, site.plan.endpoint()) {
         Ok(ca) => Kubeconfig::Usable { ca },
         Err(why) => Kubeconfig::Unusable(why),
     }

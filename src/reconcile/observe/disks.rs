@@ -5,7 +5,7 @@ use regent_infra::host_checks::{Finding, doubtful, finding, fine, missing};
 use regent_model::plan::{NodePlan, Plan};
 
 use crate::observe::state::NodeObservation;
-use crate::observe::state::kubeadm::whole;
+use crate::observe::state::kubeadm::files_of_joined_node;
 use crate::{Next, ObservedState, next};
 
 const SUBJECT: &str = "kubeadm's files";
@@ -23,7 +23,7 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
             let remedy = format!("check again, since it may only be slow; otherwise {remedy}");
             return Some(doubtful(what, remedy));
         };
-        let mut lacking = whole(node);
+        let mut lacking = files_of_joined_node(node);
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
         let means = match *lacking {
             [] => return expired(node, guest).map(|what| missing(what, fix(node, &next))),
@@ -57,7 +57,7 @@ fn fix(node: &NodePlan, next: &Next) -> String {
     let own = Some(&node.name);
     let refusal = next.refusals.iter().find(|one| one.node.as_ref() == own);
     match (refusal, next.actions.iter().find(|one| one.node() == own)) {
-        (Some(refusal), _) => refusal.mend.clone(),
+        (Some(refusal), _) => refusal.remedy.clone(),
         (None, Some(action)) => format!("run `regent up` (step `{}`)", action.name()),
         (None, None) => {
             "run `regent up --dry-run` to see the steps that would repair it".to_owned()

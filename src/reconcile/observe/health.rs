@@ -22,24 +22,26 @@ use crate::actions::addons;
 use crate::observe::state::{Api, ApiObservation, Inside, NodeObservation, ObservedState};
 use crate::observe::{ObserveTimeouts, observe};
 
-pub(crate) use etcd::reports_unhealthy_member;
+pub(crate) use etcd::failed_members;
 
 /// How many nodes a problem names.
 const MAX_NAMED: usize = 8;
 
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct Check {
-    /// What was checked, such as `etcd`.
-    pub name: &'static str,
+    /// What was checked.
+    #[serde(rename = "name")]
+    pub kind: CheckKind,
     /// The problem in one line, or `None` if the check passes.
-    pub missing: Option<String>,
+    #[serde(rename = "missing")]
+    pub problem: Option<String>,
 }
 
 /// The health checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display, Serialize)]
+#[display("{}", self.name())]
+#[serde(into = "&'static str")]
 pub enum CheckKind {
     Domains,
     LoadBalancer,
@@ -64,7 +66,7 @@ impl CheckKind {
         [Self::LoadBalancer, Self::Etcd, Self::Api, Self::Controllers];
 
     /// The stable name, which programs read from JSON output.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Domains => "domains",
             Self::LoadBalancer => "load balancer",
@@ -85,27 +87,27 @@ impl CheckKind {
     }
 
     /// This check's result: its problem, or `None` if it passes.
-    fn result(self, missing: Option<String>) -> Check {
-        let name = self.name();
-        Check { name, missing }
+    pub fn result(self, problem: Option<String>) -> Check {
+        let kind = self;
+        Check { kind, problem }
+    }
+}
+
+impl From<CheckKind> for &'static str {
+    fn from(kind: CheckKind) -> Self {
+        kind.name()
     }
 }
 
 impl Check {
-    /// Whether this is the result of that check.
-    #[doc(hidden)]
-    pub fn is(&self, kind: CheckKind) -> bool {
-        self.name == kind.name()
-    }
-
     /// Whether the check passes.
     pub fn ok(&self) -> bool {
-        self.missing.is_none()
+        self.problem.is_none()
     }
 
     /// The check's name and problem as one line, unless it passes.
-    pub fn problem(&self) -> Option<String> {
-        Some(format!("{}: {}", self.name, self.missing.as_ref()?))
+    pub fn failure_line(&self) -> Option<String> {
+        Some(format!("{}: {}", self.kind, self.problem.as_ref()?))
     }
 }
 
@@ -115,7 +117,7 @@ pub async fn add_end_to_end_checks(
     kubernetes: Option<&Kubernetes>,
     observed: &mut ObservedState,
 ) {
-    let Some(kubernetes) = kubernetes.filter(|_| observed.api.seen().is_some()) else {
+    let Some(kubernetes) = kubernetes.filter(|_| observed.api.observation().is_some()) else {
         return;
     };
     let is_up = |node: &NodePlan| observed.guest(&node.name).is_some();
@@ -137,7 +139,7 @@ pub async fn check_through_endpoint(kubernetes: &Kubernetes) -> Vec<Check> {
 /// Observes the cluster and checks that it works, in dependency order. It may be in the middle of an upgrade. Also returns
 /// the reachable nodes whose files have changed since `up` wrote them.
 pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<NodeName>) {
-    let timeouts = ObserveTimeouts::of(site);
+    let timeouts = ObserveTimeouts::of(&site.plan);
     match observe(site, Some(kubernetes), timeouts).await {
         Ok(mut observed) => {
             if observed.healthy() {
@@ -173,7 +175,7 @@ type ApiCheck = fn(&Plan, &ObservedState, &ApiObservation) -> Option<String>;
 /// Runs every check on an observation.
 pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
     // Only the API check reports why it does not answer.
-    let with_api = |check: ApiCheck| match observed.api.seen() {
+    let with_api = |check: ApiCheck| match observed.api.observation() {
         Some(api) => check(plan, observed, api),
         None => Some("unknown, because the API does not answer".to_owned()),
     };
@@ -203,7 +205,7 @@ pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
         .into_iter()
         .filter(|(kind, _)| *kind != CheckKind::LoadBalancer || balanced)
         .filter(|(kind, _)| *kind != CheckKind::Addons || plan.enabled_addons().next().is_some())
-        .map(|(kind, missing)| kind.result(missing))
+        .map(|(kind, problem)| kind.result(problem))
         .collect()
 }
 
@@ -227,7 +229,14 @@ fn names<'a>(nodes: impl Iterator<Item = &'a NodePlan>) -> impl Iterator<Item = 
 }
 
 fn domains(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let off = names(plan.nodes.iter()).filter(|name| observed.domain(name) != DomainState::Running);
+    let is_off = |node: &&NodePlan| observed.domain(&node.name) != DomainState::Running;
+    // Nothing tells whether a server is off or only cut off.
+    let (unreachable, off): (Vec<_>, Vec<_>) = plan
+        .nodes
+        .iter()
+        .filter(is_off)
+        .partition(|node| node.kind().is_host());
+    let unreachable = unreachable.iter().map(|node| node.name.to_string());
     let silent = observed
         .nodes
         .iter()
@@ -241,8 +250,8 @@ fn domains(plan: &Plan, observed: &ObservedState) -> Option<String> {
         .keys()
         .filter(|name| plan.node(name).is_none());
     join_problems([
-        listed("not running", off),
-        listed("does not answer", silent),
+        listed("not running", names(off.into_iter())),
+        listed("does not answer", unreachable.chain(silent)),
         listed("unplanned", unplanned),
     ])
 }

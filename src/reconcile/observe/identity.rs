@@ -14,7 +14,6 @@ use regent_infra::node::{Node, NodeError, script_file};
 use regent_infra::site::Site;
 use regent_model::certificate;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodePlan, NodeRole};
 use tokio::time::{Instant, timeout_at};
 
@@ -67,7 +66,7 @@ pub(super) async fn identity(
         .filter(|node| node.has_member() || (existing.is_some() && node.external_etcd))
         .collect();
     let external_etcd = nodes.iter().any(|node| node.role == NodeRole::Etcd);
-    let trusted = kubernetes::trusted(&site.kubeconfig()).filter(|_| !external_etcd);
+    let trusted = kubernetes::trusted_ca(&site.kubeconfig()).filter(|_| !external_etcd);
     let requests = nodes
         .iter()
         .enumerate()
@@ -184,7 +183,7 @@ async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials
         // The owner chose where the files are.
         true => {
             let script = script_file!("../scripts/print-etcd-client-files.sh");
-            let script = script.with(std::iter::once(own).chain(files));
+            let script = script.with_arguments(std::iter::once(own).chain(files));
             session.script([API_FLAG, &script].concat())
         }
         false => session.command(read.chain(files)),

@@ -10,7 +10,6 @@ use jiff::Timestamp;
 use regent_clients::kubernetes::{control_plane_image, is_loopback};
 use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_model::certificate;
-use regent_model::node_time;
 use regent_model::plan::render::backup::id_for;
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::{NodePlan, NodeRole, Plan, PlannedFile};
@@ -54,12 +53,12 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
     if node.joins() && !(plan.images.is_empty() && plan.addons.images.is_empty()) {
         // If containerd is down, `ctr` would wait ten seconds, and the whole node would count as unreachable.
         let wait = format!("{}ms", (timeouts.node / 2).as_millis());
-        script += &script_file!("../scripts/observe-images.sh").with([wait]);
+        script += &script_file!("../scripts/observe-images.sh").with_arguments([wait]);
     }
     if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
         script += &id_for(&plan.layout);
         let arguments = [backup.to.to_string(), plan.cluster.to_string()];
-        script += &script_file!("../scripts/observe-backups.sh").with(arguments);
+        script += &script_file!("../scripts/observe-backups.sh").with_arguments(arguments);
     }
     if node.balances() {
         script += RUNS_AS_IT_IS;
@@ -72,7 +71,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
             ..
         } = *Balancer::of(node);
         let arguments = [endpoint.as_str(), ca, socket, haproxy, keepalived];
-        script += &script_file!("../scripts/observe-load-balancer.sh").with(arguments);
+        script += &script_file!("../scripts/observe-load-balancer.sh").with_arguments(arguments);
     }
     if let Some(host) = plan.called_host().filter(|_| node.kind().is_host()) {
         script.extend([
@@ -91,12 +90,12 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
             script += &script_file!("../scripts/observe-etcd-client.sh").plain();
             if !node.kind().is_installed_by_regent() {
                 script += API_FLAG;
-                script +=
-                    &script_file!("../scripts/observe-etcd-client-files.sh").with(ETCD_CLIENT);
+                script += &script_file!("../scripts/observe-etcd-client-files.sh")
+                    .with_arguments(ETCD_CLIENT);
             }
             certificates.retain(|file| !OF_EXISTING_ETCD.contains(file));
         }
-        script += &script_file!("../scripts/observe-kubernetes.sh").with(certificates);
+        script += &script_file!("../scripts/observe-kubernetes.sh").with_arguments(certificates);
     }
     script + "exit 0\n"
 }

@@ -66,12 +66,12 @@ pub(crate) async fn client(site: &Site, timeout: Duration) -> Result<Client, Rec
 ///
 /// # Errors
 /// If no member answers.
-pub(crate) async fn below(
+pub(crate) async fn read_etcd_prefix(
     site: &Site,
     path: &str,
     limit: u64,
 ) -> Result<Vec<KeyValue>, ReconcileError> {
-    let client = client(site, ObserveTimeouts::of(site).api).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).api).await?;
     let [from, to] = etcd::below(path);
     let mut last = ReconcileError::Mismatch("etcd has no members".to_owned());
     for (_, at) in site.plan.members() {
@@ -111,8 +111,8 @@ async fn pages(
 }
 
 /// Observes only etcd, skipping the members on the nodes `but`. Actions call this before they remove anything.
-pub(crate) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
-    let timeout = ObserveTimeouts::of(site).etcd;
+pub(crate) async fn observe_etcd(site: &Site, but: &[&NodeName]) -> Etcd {
+    let timeout = ObserveTimeouts::of(&site.plan).etcd;
     let mut targets = members(site);
     targets.retain(|(node, _)| !but.contains(&node));
     match client(site, timeout).await {

@@ -80,9 +80,9 @@ mod tests {
         api.allow_no_coredns();
         assert_eq!(next(&plan, Some(&plan), &observed), Default::default());
         let checks = checks(&plan, &observed);
-        let mut addons = checks
-            .iter()
-            .filter(|check| ["DNS", "kube-proxy"].contains(&check.name));
+        let mut addons = checks.iter().filter(|check| {
+            [crate::CheckKind::Dns, crate::CheckKind::KubeProxy].contains(&check.kind)
+        });
         assert!(addons.all(|check| check.ok()), "{checks:?}");
     }
 

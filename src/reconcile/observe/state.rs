@@ -74,7 +74,7 @@ pub struct ReconcileProgress {
 
 impl ReconcileProgress {
     /// Whether the node is declared lost, but could still come back with its data.
-    pub(crate) fn gives_up(&self, node: &NodeName) -> bool {
+    pub(crate) fn is_declared_lost(&self, node: &NodeName) -> bool {
         self.lost.contains(node) && !self.set_aside.contains(node)
     }
 
@@ -193,7 +193,7 @@ impl NodeObservation {
         let all = self.certificates.iter();
         all.filter(|(subject, end)| {
             let own = subject.contains("system:node:");
-            !own && self.past.is_some_and(|past| *end > past) && self.is_soon(*end)
+            !own && self.past.is_some_and(|past| *end > past) && self.is_within_a_month(*end)
         })
     }
 
@@ -214,7 +214,7 @@ impl NodeObservation {
     }
 
     /// Whether a time is in the past or within the next month.
-    pub(crate) fn is_soon(&self, moment: Timestamp) -> bool {
+    pub(crate) fn is_within_a_month(&self, moment: Timestamp) -> bool {
         let month = self.past.and_then(|past| past.checked_add(MONTH).ok());
         month.is_some_and(|month| moment <= month)
     }
@@ -246,7 +246,7 @@ impl Default for Api {
 
 impl Api {
     /// The API's state, if it answers.
-    pub fn seen(&self) -> Option<&ApiObservation> {
+    pub fn observation(&self) -> Option<&ApiObservation> {
         match self {
             Self::Silent(_) => None,
             Self::Answers(api) => Some(api),
@@ -345,7 +345,7 @@ impl ObservedState {
 
     /// Whether the whole control plane is healthy, regardless of workers and their pods.
     pub fn serves(&self) -> bool {
-        let named = |check: &&Check| CheckKind::CONTROL_PLANE.iter().any(|kind| check.is(*kind));
+        let named = |check: &&Check| CheckKind::CONTROL_PLANE.contains(&check.kind);
         let mut needed = self.checks.iter().filter(named).peekable();
         self.healthy() || (needed.peek().is_some() && needed.all(Check::ok))
     }
@@ -354,12 +354,14 @@ impl ObservedState {
     /// with certificates for host names only. An API server is ready only while it can read from etcd.
     pub(crate) fn etcd_answers_only_api_servers(&self, plan: &Plan) -> bool {
         let is_owners = plan.existing_etcd.is_some() && plan.adopted().next().is_some();
-        is_owners && self.etcd.members.is_none() && self.api.seen().is_some_and(|api| api.ready)
+        is_owners
+            && self.etcd.members.is_none()
+            && self.api.observation().is_some_and(|api| api.ready)
     }
 
     /// The Nodes by name; none if the API does not answer.
     pub(crate) fn api_nodes(&self) -> HashMap<&str, &NodeStatus> {
-        let nodes = self.api.seen().map(|api| &*api.nodes);
+        let nodes = self.api.observation().map(|api| &*api.nodes);
         NodeStatus::by_name(nodes.unwrap_or_default())
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddrV4;
 
-use regent_clients::kubernetes::{NodeStatus, certificate_ended, retry, trusted};
+use regent_clients::kubernetes::{NodeStatus, client_certificate_has_expired, retry, trusted_ca};
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
@@ -91,8 +91,10 @@ pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
     let (mut found, mut lacking) = (None, None);
     for node in site.plan.control_plane() {
         match session(site, &node.name)?.read(control_plane::ADMIN).await {
-            Ok(text) if certificate_ended(&text) => found = Some((&node.name, text)),
-            Ok(text) if control_plane::addressed(site, &node.name, &text).is_ok() => {
+            Ok(text) if client_certificate_has_expired(&text) => found = Some((&node.name, text)),
+            Ok(text)
+                if control_plane::kubeconfig_for_this_machine(site, &node.name, &text).is_ok() =>
+            {
                 found = Some((&node.name, text));
                 break;
             }
@@ -129,7 +131,7 @@ pub(crate) async fn check_gone(
         )
     })?;
     let script = format!("place={}/{}{TRIES}", place.ip(), place.port());
-    let from = control_plane::member(site).await?;
+    let from = control_plane::working_control_plane_node(site).await?;
     match run_script(site, &from, script).await?.contains("closed") {
         true => Ok(()),
         false => Err(refused(
@@ -147,13 +149,13 @@ pub(crate) async fn is_elsewhere(site: &Site, node: &NodePlan) -> Result<bool, R
     let path = site.plan.layout.ca();
     let read = session(site, &node.name)?.script(format!("[ ! -e {path} ] || cat {path}"));
     let ca = read.run_bytes().await?;
-    Ok(!ca.is_empty() && is_foreign(trusted(&site.kubeconfig()).as_deref(), &ca))
+    Ok(!ca.is_empty() && is_foreign(trusted_ca(&site.kubeconfig()).as_deref(), &ca))
 }
 
 /// Finishes the restore of an adopted cluster on a new node. The node inherits the settings of the control-plane Nodes
 /// that are in the backup but not in the plan. Those Nodes are deleted, so that their pods can run elsewhere.
 pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
-    let first = control_plane::member(site).await?;
+    let first = control_plane::working_control_plane_node(site).await?;
     spare_proxy(site, &first).await?;
     let kubernetes = connect_api(site).await?;
     let mut gone = retry(|| kubernetes.nodes()).await?;
@@ -194,7 +196,7 @@ pub(crate) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), Reco
     if own.is_empty() || supports_preloaded_proxy(site).await? {
         return Ok(());
     }
-    let script = script_file!("../scripts/remove-preloaded-images.sh").with(own);
+    let script = script_file!("../scripts/remove-preloaded-images.sh").with_arguments(own);
     run_script(site, node, script).await?;
     Ok(())
 }

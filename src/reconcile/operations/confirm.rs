@@ -71,7 +71,7 @@ async fn until_all_pass(
                 what: failing.join("; "),
             });
         }
-        if !wait.again().await {
+        if !wait.pause_for_retry().await {
             break failing;
         }
         last = failing;
@@ -79,9 +79,10 @@ async fn until_all_pass(
     Err(ReconcileError::Unhealthy {
         after: wait.elapsed(),
         checks: failing,
+        failed_members: Vec::new(),
     })
 }
 
 fn problems(checks: &[Check]) -> Vec<String> {
-    checks.iter().filter_map(Check::problem).collect()
+    checks.iter().filter_map(Check::failure_line).collect()
 }

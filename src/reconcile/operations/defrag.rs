@@ -51,7 +51,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         ));
     }
     let etcd = observe_etcd(site, &[]).await;
-    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).etcd).await?;
     let leader = site.plan.etcd_nodes().find(|node| etcd.is_led_by(node));
     let Some(leader) = leader.filter(|_| etcd.quorum) else {
         return Err(refused(None, "etcd has no quorum"));
@@ -62,7 +62,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         .map_or(0, |status| status.revision);
     // Compaction walks all revisions, a thousand at a time, so it needs the long timeout.
     client
-        .patient(DEFRAGMENT_TIMEOUT)
+        .with_timeout(DEFRAGMENT_TIMEOUT)
         .compact(client_address(leader.address), newest)
         .await?;
     // Nodes that are not voting members yet are skipped: they cannot join a full etcd until this has freed space.
@@ -96,7 +96,10 @@ async fn defragment_member(
         .get(&node.name)
         .map_or(0, |status| status.size);
     let at = client_address(node.address);
-    client.patient(DEFRAGMENT_TIMEOUT).defragment(at).await?;
+    client
+        .with_timeout(DEFRAGMENT_TIMEOUT)
+        .defragment(at)
+        .await?;
     let after = caught_up(client, node, &etcd).await?;
     site.events.note(format!(
         "{}: defragmented etcd's database from {} to {}",

@@ -93,7 +93,7 @@ impl Preview {
         let refusals = next(&step, recorded, observed).refusals;
         let mut after = observed.clone();
         let mut rounds = planner::foresee(&step, recorded, &mut after);
-        let known = after.api.seen().map_or(&[][..], |api| &api.nodes);
+        let known = after.api.observation().map_or(&[][..], |api| &api.nodes);
         let mut outdated = upgrade::outdated(wanted, known);
         outdated.retain(|_| !observed.keeps_versions);
         // Nodes with changed settings or an old version are removed and join again.
@@ -132,7 +132,7 @@ pub async fn preview(
     let recorded = recorded(site)?;
     let mut observed = ObservedState {
         run,
-        ..dispatch::look_for_preview(site).await?
+        ..dispatch::observe_for_preview(site).await?
     };
     Box::pin(foresee_failed_wait(site, &mut observed)).await;
     let mut preview = Preview::from(wanted, recorded.as_ref(), &observed);
@@ -167,7 +167,7 @@ async fn foresee_failed_wait(site: &Site, observed: &mut ObservedState) {
     // A crashing member looks as if it were loading for a moment after each restart.
     let wait = Wait::new(Duration::from_secs(5), Duration::from_millis(500));
     let mut starts = Starts::observe(site, &observed.etcd, &holders).await;
-    while starts.is_loading() && wait.again().await {
+    while starts.is_loading() && wait.pause_for_retry().await {
         starts = Starts::observe(site, &observed.etcd, &holders).await;
     }
     if starts.rule_out_quorum() {

@@ -11,7 +11,7 @@ use regent_model::plan::{IndexedPlan, NodePlan, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::Reconciler;
-use crate::control_loop::{ReconcileTarget, bring};
+use crate::control_loop::{ReconcileTarget, reconcile_to_plan};
 use crate::{Action, ReconcileError};
 
 /// Whether a node's settings in the `wanted` plan differ from those in the recorded one, and change in place.
@@ -69,7 +69,7 @@ pub(crate) async fn reconfigure(
 ) -> Result<(), ReconcileError> {
     let run = Reconciler::new(site, image);
     run.act(&Action::Reconfigure(node.clone())).await?;
-    bring(&run).await?;
+    reconcile_to_plan(&run).await?;
     Ok(site.lab.has_planned_settings(node)?)
 }
 

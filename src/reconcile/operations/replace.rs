@@ -9,7 +9,7 @@ use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::{self, Reconciler};
 use crate::actions::{etcd_patch, images};
-use crate::control_loop::{Outcome, ReconcileTarget, bring, drive, recorded};
+use crate::control_loop::{Outcome, ReconcileTarget, drive, reconcile_to_plan, recorded};
 use crate::lookup::planned;
 use crate::observe::state::ObservedState;
 use crate::operations::after_failure::clean_up_on_error;
@@ -21,10 +21,10 @@ use crate::{Action, Preview, ReconcileError, Refusal, confirm_traffic};
 struct DuringRemoval<'a>(Reconciler<'a>);
 
 impl ReconcileTarget for DuringRemoval<'_> {
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
-        let mut observed = self.0.look().await?;
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
+        let mut observed = self.0.observe().await?;
         for check in &mut observed.checks {
-            check.missing = None;
+            check.problem = None;
         }
         // No node may be upgraded in place meanwhile: etcd would be without two members.
         observed.keeps_versions = true;
@@ -69,7 +69,7 @@ pub async fn preview_replace(
 ) -> Result<Preview, ReconcileError> {
     check_replaceable(site, image, std::slice::from_ref(node))?;
     refuse_unrecorded_nodes(site).await?;
-    let observed = dispatch::look_for_preview(site).await?;
+    let observed = dispatch::observe_for_preview(site).await?;
     let mut preview = Preview::of_replacement(&site.plan, node, observed);
     let report = Box::pin(preflight::check(site, &request(site, node))).await?;
     preview.refusals.extend(report.conclude(site));
@@ -115,12 +115,12 @@ pub(crate) async fn recreate(
     let joins = check_replaceable(site, image, nodes)?;
     preflight::require_rejoin(site, nodes).await?;
     Box::pin(etcd_patch::before_replacement(site, nodes)).await?;
-    let without = site.without(nodes);
+    let without = site.without_nodes(nodes);
     let recorded = recorded(site)?;
     let run = DuringRemoval(Reconciler::new(&without, image));
     let left = drive(&without.plan, recorded.as_ref(), &run).await;
     if let Err(error) = left {
-        let there = run.look().await?.domains;
+        let there = run.observe().await?.domains;
         if nodes.iter().any(|node| there.contains_key(node)) {
             return Err(error);
         }
@@ -132,7 +132,7 @@ pub(crate) async fn recreate(
             run.prepare_joins(&without).await;
         }
     };
-    let (came, ()) = futures::join!(bring(&run), secrets);
+    let (came, ()) = futures::join!(reconcile_to_plan(&run), secrets);
     came.map(drop)
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn need(
 ) -> Result<(), ReconcileError> {
     let installs = plan.hosts().any(|it| it.kind().is_installed_by_regent());
     let kept = Capabilities::of(plan).keeps_images && earlier.is_empty() && !installs;
-    if kept || image.is_there() {
+    if kept || image.is_in_store() {
         return Ok(());
     }
     let problem = "the image for a new node is missing from the store; nothing was changed";

@@ -14,7 +14,8 @@ use regent_store::image::NodeImage;
 use crate::actions::dispatch::Reconciler;
 use crate::actions::{etcd_patch, in_place};
 use crate::control_loop::{
-    Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,
+    Outcome, ReconcileTarget, check_reachable, reconcile_to_plan, reconcile_until_api_answers,
+    recorded,
 };
 use crate::lookup::list_nodes;
 use crate::operations::after_failure::clean_up_on_error;
@@ -58,8 +59,16 @@ pub async fn up(
 }
 
 /// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
-pub async fn screen(site: &Site, wanted: &Plan, options: &UpOptions) -> Result<(), ReconcileError> {
-    Box::pin(preflight::screen(site, &options.request(wanted))).await
+pub async fn check_before_build(
+    site: &Site,
+    wanted: &Plan,
+    options: &UpOptions,
+) -> Result<(), ReconcileError> {
+    Box::pin(preflight::check_before_build(
+        site,
+        &options.request(wanted),
+    ))
+    .await
 }
 
 impl UpOptions {
@@ -204,7 +213,7 @@ async fn roll_out(
     for name in &outside {
         recreate(&step, image, std::slice::from_ref(name)).await?;
     }
-    let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
+    let outcome = reconcile_to_plan(&Reconciler::with_lost_nodes(&step, image, lost)).await?;
     for node in &pending {
         // Any other node gets only its timers here, and is recreated below for the rest.
         if node.changes_in_place() {

@@ -13,7 +13,6 @@ pub use authorities::{Authorities, rotate_authorities};
 pub(crate) use restart::await_api_server;
 pub use secrets_key::{Rotated, rotate_secrets_key};
 pub(crate) use secrets_key::{reencrypt, seal};
-pub use service_account_key::rotate_service_account_key_with;
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(crate) use trust::trust;
 
@@ -67,7 +66,7 @@ fn next_order(orders: &[Vec<u32>]) -> Option<Vec<u32>> {
 ///
 /// # Errors
 /// When an `up` that adds such nodes did not finish.
-pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
+pub fn require_complete_record(site: &Site) -> Result<(), ReconcileError> {
     let record = site.lab.record();
     let target = record.target().into_iter().flat_map(Plan::control_plane);
     let new = target.filter(|node| site.plan.node(&node.name).is_none());

@@ -112,13 +112,13 @@ pub struct NodeStatus {
 
 /// Observes the cluster. Anything that does not answer promptly is left out.
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
-    let timeouts = ObserveTimeouts::to_tell(site.plan.driver);
+    let timeouts = ObserveTimeouts::for_status(&site.plan);
     let mut result = observe(site, kubernetes, timeouts).await;
     if result
         .as_ref()
         .is_ok_and(|observed| etcd_may_be_slow(&site.plan, observed))
     {
-        let etcd = ObserveTimeouts::of(site).etcd;
+        let etcd = ObserveTimeouts::of(&site.plan).etcd;
         result = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
     }
     match result {
@@ -191,7 +191,7 @@ fn expiries(
             node: name.clone(),
             subject: subject.clone(),
             end: *end,
-            soon: guest.is_soon(*end),
+            soon: guest.is_within_a_month(*end),
         })
     })
 }
@@ -205,7 +205,7 @@ fn authorities(observed: &ObservedState) -> Vec<Expiry> {
 }
 
 fn behind(plan: &Plan, observed: &ObservedState) -> Vec<String> {
-    let Some(api) = observed.api.seen() else {
+    let Some(api) = observed.api.observation() else {
         return Vec::new();
     };
     if addons::outdated(plan, &api.addons).is_empty() {
@@ -237,10 +237,7 @@ fn backups(observed: &ObservedState) -> Backups {
 /// The status when libvirt does not answer, and nothing is known about any node.
 fn silent(error: &ReconcileError) -> Status {
     Status {
-        checks: vec![Check {
-            name: "domains",
-            missing: Some(chain(error)),
-        }],
+        checks: vec![crate::CheckKind::Domains.result(Some(chain(error)))],
         ..Status::default()
     }
 }

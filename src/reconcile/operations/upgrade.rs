@@ -20,7 +20,6 @@ use regent_infra::site::Site;
 use regent_model::config::{Architecture, KubernetesVersion};
 use regent_model::fan_out::try_on_nodes;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{ImageArchive, NodePlan, Plan};
 use regent_model::wait;
 use regent_store::Sha256;

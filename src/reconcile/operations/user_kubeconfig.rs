@@ -6,7 +6,7 @@ use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::site::Site;
 
 use crate::ReconcileError;
-use crate::actions::control_plane::{addressed, member};
+use crate::actions::control_plane::{kubeconfig_for_this_machine, working_control_plane_node};
 use crate::lookup::session;
 
 /// The group that kubeadm binds to the role `cluster-admin`.
@@ -26,9 +26,9 @@ pub async fn kubeconfig(
     group: &str,
     lives: Duration,
 ) -> Result<String, ReconcileError> {
-    let node = member(site).await?;
+    let node = working_control_plane_node(site).await?;
     let seconds = lives.as_secs().to_string();
-    let script = ISSUE.with([user, group, &seconds]);
+    let script = ISSUE.with_arguments([user, group, &seconds]);
     let signed = session(site, &node)?.script(script).run_bytes().await?;
-    addressed(site, &node, &signed)
+    kubeconfig_for_this_machine(site, &node, &signed)
 }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::node::NodeFile;
 use regent_model::config::parse_flag;
-use regent_model::plan::{Layout, is_plain, is_written};
+use regent_model::plan::{Layout, has_only_normal_components, is_output_flag};
 use serde_json::Value;
 
 use super::facts::{items, text};
@@ -109,7 +109,7 @@ impl Paths {
             let file = format!("pki/{file}");
             KEYS.contains(&&*file) || DERIVED.contains(&&*file)
         });
-        path.strip_prefix("/").is_ok_and(is_plain)
+        path.strip_prefix("/").is_ok_and(has_only_normal_components)
             && !is_kubeadms
             && !KUBECONFIGS.contains(&path.as_str())
             && !NEVER.iter().any(|tree| path.starts_with(tree))
@@ -154,7 +154,7 @@ impl Paths {
             let Ok(file) = Utf8Path::new(value).strip_prefix(inside) else {
                 continue;
             };
-            if is_written(name) || ["log-file", "log-outputs"].contains(&name) {
+            if is_output_flag(name) || ["log-file", "log-outputs"].contains(&name) {
                 writes = true;
             } else {
                 reads = true;
@@ -320,7 +320,7 @@ mod tests {
         let arguments = ["5", "9"]
             .into_iter()
             .chain(requested.iter().map(String::as_str));
-        let script = script_file!("../scripts/read-host-files.sh").with(arguments);
+        let script = script_file!("../scripts/read-host-files.sh").with_arguments(arguments);
         let output = Command::new("sh").args(["-euc", &script]).output().unwrap();
         let (files, large) = parse(&String::from_utf8(output.stdout).unwrap());
         let files = files

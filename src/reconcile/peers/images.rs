@@ -140,7 +140,6 @@ mod tests {
         }
     }
 
-    /// NO-REGISTRY
     #[test]
     fn images_that_neither_a_registry_nor_the_peer_has_are_found_together() {
         assert_eq!(gaps(&Supply::default()), []);

@@ -39,7 +39,7 @@ impl PeerCopy {
         let mut gaps = Vec::new();
         if self.node.role == NodeRole::ControlPlane {
             let list = script_file!("../scripts/list-kubeadm-images.sh")
-                .with([cluster.configuration.to_string()]);
+                .with_arguments([cluster.configuration.to_string()]);
             let kubeadms = Server::Node(&self.peer).run(site, list).await;
             let version = text(&cluster.configuration["kubernetesVersion"]);
             let pods = (&self.replica.control_plane, self.node.has_member());
@@ -86,7 +86,7 @@ impl PeerCopy {
             .filter_map(|it| Some((it, settings.places(it)?)));
         let known: Vec<_> = known.collect();
         let places: BTreeSet<_> = known.iter().flat_map(|(_, places)| places).collect();
-        let script = script_file!("../scripts/list-closed-ports.sh").with(places);
+        let script = script_file!("../scripts/list-closed-ports.sh").with_arguments(places);
         let script = shell::with_prelude(&[SERVER_PROXY], &script);
         let closed = server.run(site, script).await?;
         let is_closed = |place: &String| closed.lines().any(|it| it == place);
@@ -132,7 +132,6 @@ mod tests {
 
     use super::*;
 
-    /// NO-REGISTRY
     #[test]
     fn kubeadm_names_the_images_that_the_peers_pods_cannot() {
         let pod = |name| json!({ "spec": { "containers": [{ "image": format!("own.example/{name}:v1.33.4") }] } });

@@ -94,7 +94,6 @@ fn kubelet_flags(replica: &Replica) -> String {
     Vec::from_iter(flags.map(|(name, value)| format!("--{name}={value}"))).join(" ")
 }
 
-/// RESTATED-FLAGS
 #[test]
 fn restated_flags_reach_new_nodes() {
     let restated = pod("kube-controller-manager", "--allocate-node-cidrs=true");
@@ -133,7 +132,6 @@ fn restated_flags_reach_new_nodes() {
     assert_eq!(described(&replica.gaps), "");
 }
 
-/// NODE-IP-FLAG
 #[test]
 fn a_peers_address_in_a_flag_is_adapted() {
     let etcd = pod("etcd", "--listen-metrics-urls=http://192.0.2.11:2381");
@@ -163,7 +161,6 @@ fn a_peers_address_in_a_flag_is_adapted() {
     );
 }
 
-/// OWN-IMAGES
 #[test]
 fn a_new_node_runs_the_images_of_its_peer() {
     let of = |name, image| {
@@ -188,7 +185,6 @@ fn a_new_node_runs_the_images_of_its_peer() {
     assert_eq!(case.replica().sandbox.unwrap(), "corp.example/pause:3.9");
 }
 
-/// CLOUD-NODES
 #[test]
 fn a_node_in_a_cloud_needs_its_own_provider_id() {
     let by_hand = "KUBELET_EXTRA_ARGS=\"--provider-id=aws:///a/i-2\"\n";
@@ -240,7 +236,6 @@ fn a_node_in_a_cloud_needs_its_own_provider_id() {
     }
 }
 
-/// NFS-VOLUME
 #[test]
 fn an_nfs_volume_is_named_before_a_join() {
     let volume = json!({ "kind": "PersistentVolume", "metadata": { "name": "data" }, "spec": { "nfs": { "server": "nas", "path": "/" } } });
@@ -318,7 +313,6 @@ fn only_the_host_paths_that_nothing_creates_are_required() {
     );
 }
 
-/// HOST-TRUST
 #[test]
 fn host_names_and_cas_are_compared() {
     let hosts = "127.0.0.1 localhost\n192.0.2.5 login.corp unused.corp # SSO\n192.0.2.11 server1\n";

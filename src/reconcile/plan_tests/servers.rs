@@ -85,7 +85,6 @@ fn a_file_without_the_new_keys_keeps_its_plan() {
     }
 }
 
-/// SERVER-DISK
 #[test]
 fn a_node_has_its_servers_name() {
     let plan = after(None, HOSTS, &["1", "2 name: Db.Example.ORG", "3"], &["4"]);
@@ -218,7 +217,7 @@ fn a_converted_node_keeps_its_number_and_pods() {
     assert_eq!(servers.number_of(&wanted.nodes[1]), Ok(Some(2)));
 }
 
-/// HOST-TRUST: The server's names, resolver and CAs apply, because no planned file replaces them.
+/// The server's names, resolver and CAs apply, because no planned file replaces them.
 #[test]
 fn a_host_node_keeps_its_servers_names_and_resolver() {
     let text = file(HOSTS, &["1"], &["2"]).replace("cidr:", "cni: none, cidr:");
@@ -232,7 +231,6 @@ fn a_host_node_keeps_its_servers_names_and_resolver() {
     }
 }
 
-/// ENDPOINT-DNS
 #[test]
 fn only_a_named_endpoint_may_change_its_address() {
     let at = |balancer: &str| {
@@ -249,7 +247,6 @@ fn only_a_named_endpoint_may_change_its_address() {
     assert!(matches!(&changes[..], [only] if only.reach == Reach::Never));
 }
 
-/// IMAGE-GC
 #[test]
 fn only_servers_protect_their_disks() {
     let lab = regent_model::fixture::planned(|_| {});
@@ -267,7 +264,6 @@ fn only_servers_protect_their_disks() {
     }
 }
 
-/// POD-EGRESS
 #[test]
 fn pod_traffic_that_leaves_the_cluster_is_masqueraded() {
     for top in [HOSTS, ""] {

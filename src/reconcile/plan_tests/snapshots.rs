@@ -164,7 +164,6 @@ fn virtual_machines_ignore_other_preflight_errors() {
     review("qemu-1+0", &on_qemu(&spec(1, 0)));
 }
 
-/// VM-MOUNTS.
 #[test]
 fn a_virtual_machine_gets_its_mounts_through_one_share() {
     let text = "apiVersion: regent/v1\nname: demo\nhypervisor: {driver: qemu}\nmounts: [/src:/src, '/data:/my data:ro']";

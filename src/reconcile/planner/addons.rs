@@ -16,7 +16,7 @@ pub(super) fn load_images(facts: &Facts<'_>, next: &mut Next) {
 
 /// Whether an add-on has to be installed, updated or removed.
 pub(super) fn are_pending(facts: &Facts<'_>) -> bool {
-    let api = facts.observed.api.seen();
+    let api = facts.observed.api.observation();
     api.is_some_and(|api| !pending(facts.wanted, &api.installed_addons).is_empty())
 }
 

@@ -90,7 +90,7 @@ pub(super) fn complete(facts: &Facts<'_>, next: &mut Next, on: &NodePlan, missin
 
 /// Whether an unplanned member may belong to a node that the cluster's owner joined and has not deleted.
 pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &Member) -> bool {
-    let api = facts.observed.api.seen();
+    let api = facts.observed.api.observation();
     // A member's name may differ from its node's.
     let is_there = |node: &NodeStatus| {
         let address = node.address.as_ref();

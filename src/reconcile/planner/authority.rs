@@ -21,8 +21,10 @@ impl<'a> Facts<'a> {
     /// Whether the lab's kubeconfig points to another cluster's API: the nodes have CAs, but none has the one that it
     /// trusts. That API is ignored, even if its Nodes have the same names.
     pub(super) fn api_is_other_cluster(&self) -> bool {
-        let (Some(_), Some(trusted)) = (self.observed.api.seen(), self.observed.trusted.as_deref())
-        else {
+        let (Some(_), Some(trusted)) = (
+            self.observed.api.observation(),
+            self.observed.trusted.as_deref(),
+        ) else {
             return false;
         };
         let mut known = self.known().peekable();
@@ -138,7 +140,7 @@ impl<'a> Facts<'a> {
     /// Whether a node is in service in this cluster, whatever its files say: its Node is Ready, and its kubelet reports
     /// to this cluster's API.
     pub(super) fn serves(&self, node: &NodePlan) -> bool {
-        let api = self.observed.api.seen();
+        let api = self.observed.api.observation();
         api.is_some_and(|api| {
             let ready = self.api_node(&node.name).is_some_and(|known| known.ready);
             ready && self.observed.reported(api, &node.name)
@@ -176,7 +178,7 @@ pub(super) fn finish_rotation(facts: &Facts<'_>, next: &mut Next) {
     let (wanted, observed) = (facts.wanted, facts.observed);
     let external_etcd = wanted.nodes_with(NodeRole::Etcd).next().is_some();
     let all_answer = !external_etcd || observed.etcd.silent().is_empty();
-    if observed.api.seen().is_some() && all_answer && facts.rotating {
+    if observed.api.observation().is_some() && all_answer && facts.rotating {
         next.actions.push(Action::Trust);
     }
 }

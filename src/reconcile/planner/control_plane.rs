@@ -43,8 +43,8 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
     let run = &facts.observed.run;
     if run.backup {
         let unreachable = facts.wanted.control_plane();
-        let unreachable =
-            unreachable.filter(|node| facts.guest(node).is_none() && run.gives_up(&node.name));
+        let unreachable = unreachable
+            .filter(|node| facts.guest(node).is_none() && run.is_declared_lost(&node.name));
         let machines = unreachable.filter(|node| facts.observed.domains.contains_key(&node.name));
         next.act_on(machines, Action::SetAside);
     }
@@ -122,7 +122,7 @@ fn with_quorum(facts: &Facts<'_>, next: &mut Next) {
 
 /// Chooses each etcd node's repair. Returns only the first node whose member must be removed (condition 3).
 fn repair_nodes<'a>(facts: &Facts<'a>, next: &mut Next) -> Option<(&'a NodePlan, &'a Member)> {
-    let (etcd, api) = (&facts.observed.etcd, facts.observed.api.seen());
+    let (etcd, api) = (&facts.observed.etcd, facts.observed.api.observation());
     let mut losing = None;
     for node in facts.etcd_nodes() {
         let (Some(guest), Some(stage)) = (facts.guest(node), facts.observed.stage(node)) else {
@@ -228,7 +228,7 @@ fn can_rejoin(facts: &Facts<'_>, node: &NodePlan) -> bool {
         // regent cannot join an adopted node.
         _ if !node.kind().is_installed_by_regent() => false,
         NodeRole::Etcd => facts
-            .with(NodeRole::Etcd)
+            .nodes_with_role(NodeRole::Etcd)
             .any(|other| facts.at(other, Stage::Whole)),
         _ => facts.healthy_control_plane().is_some(),
     }

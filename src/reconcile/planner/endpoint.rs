@@ -100,13 +100,13 @@ fn failed_before_switch<'a>(facts: &Facts<'a>) -> Option<&'a NodePlan> {
 /// Switches the cluster's objects, and the workers one at a time: a restarted kubelet briefly reports its pods as not
 /// ready.
 pub(super) fn switch_clients(facts: &Facts<'_>, next: &mut Next) {
-    let Some(api) = facts.observed.api.seen() else {
+    let Some(api) = facts.observed.api.observation() else {
         return;
     };
     if !api.endpoint.fits(facts.wanted) {
         next.actions.push(Action::Endpoint);
     }
-    let mut workers = facts.with(NodeRole::Worker);
+    let mut workers = facts.nodes_with_role(NodeRole::Worker);
     let elsewhere =
         workers.find(|node| facts.at(node, Stage::Whole) && !uses_endpoint(facts, node));
     next.act_on(elsewhere, Action::Repoint);
@@ -114,7 +114,7 @@ pub(super) fn switch_clients(facts: &Facts<'_>, next: &mut Next) {
 
 /// Whether every observed client uses the planned endpoint, including nodes that failed in this run.
 pub(super) fn is_settled(facts: &Facts<'_>) -> bool {
-    let api = facts.observed.api.seen();
+    let api = facts.observed.api.observation();
     let named = api.is_none_or(|api| api.endpoint.fits(facts.wanted));
     let mut nodes = facts.wanted.nodes.iter();
     named && nodes.all(|node| uses_endpoint(facts, node) && !resolves_to_old_node(facts, node))

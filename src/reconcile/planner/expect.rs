@@ -12,11 +12,11 @@ use regent_model::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
 use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
 use crate::actions::addons;
-use crate::observe::state::kubeadm::{KEYS, whole};
+use crate::observe::state::kubeadm::{KEYS, files_of_joined_node};
 use crate::observe::state::{
     Api, ApiObservation, Inside, InstalledAddon, Kubeconfig, NodeObservation, ObservedState, Stage,
 };
-use crate::{Check, control_loop, fingerprint};
+use crate::{CheckKind, control_loop, fingerprint};
 
 /// The actions that `up` would run from this state, round by round, if each succeeds. Use [`next`](super::next) for
 /// refusals.
@@ -232,14 +232,11 @@ impl ObservedState {
             }
             Action::Label(node) => {
                 if let Some((known, planned)) = self.node_mut(node).zip(wanted.node(node)) {
-                    known.bear(planned);
+                    known.set_labels_and_taints(planned);
                 }
             }
             Action::Settle => {
-                self.checks = vec![Check {
-                    name: "all",
-                    missing: None,
-                }];
+                self.checks = vec![CheckKind::Nodes.result(None)];
             }
             Action::InstallAddons => self.api_mut().install_addons(wanted),
             Action::Manifests => {
@@ -283,7 +280,7 @@ impl ObservedState {
 
     /// Predicts what a silent API will show: the joined nodes and the applied manifests.
     fn api_shows(&mut self, wanted: &IndexedPlan<'_>) {
-        if self.api.seen().is_some() {
+        if self.api.observation().is_some() {
             return;
         }
         let joined = wanted.nodes.iter();
@@ -363,7 +360,7 @@ impl ObservedState {
         }
         (guest.kubeadm.busy, guest.kubeadm.emptied) = (false, false);
         guest.kubeadm.founds = false;
-        let files = whole(planned).into_iter();
+        let files = files_of_joined_node(planned).into_iter();
         guest.kubeadm.files = files.map(str::to_owned).collect();
         guest.kubeadm.data = planned.has_member();
         guest.etcd_client = wanted.etcd_client().cloned();
@@ -401,7 +398,7 @@ impl ObservedState {
             ..NodeStatus::default()
         };
         if let Some(planned) = planned {
-            known.bear(planned);
+            known.set_labels_and_taints(planned);
             known.labels = planned.kubelet_labels();
         }
         api.nodes.push(known);
@@ -439,7 +436,7 @@ impl ObservedState {
             .etcd_nodes()
             .filter(|node| {
                 let data = |guest: &NodeObservation| guest.kubeadm.data;
-                !self.run.gives_up(&node.name) && self.guest(&node.name).is_some_and(data)
+                !self.run.is_declared_lost(&node.name) && self.guest(&node.name).is_some_and(data)
             })
             .collect();
         // A starting member does not answer until it has a quorum. A member restored from a backup is its own quorum.

@@ -84,7 +84,10 @@ pub(super) fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
     let is_new = etcd.members.is_none() && control_plane::without_data(facts, role);
     if is_new && next.refusals.is_empty() && !facts.ca_node_unreachable() {
         // Condition 4: if the first node failed, another one would create a second cluster.
-        let first = facts.with(role).next().filter(|node| node.number == 1);
+        let first = facts
+            .nodes_with_role(role)
+            .next()
+            .filter(|node| node.number == 1);
         next.act_on(first, Action::FoundEtcd);
     }
 }
@@ -93,7 +96,7 @@ pub(super) fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
 pub(super) fn join(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
     let outside = facts
-        .with(NodeRole::Etcd)
+        .nodes_with_role(NodeRole::Etcd)
         .filter(|node| facts.at(node, Stage::Blank));
     let outside = outside.filter(|_| etcd.quorum);
     let silent = etcd.silent();

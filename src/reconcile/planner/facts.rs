@@ -61,12 +61,12 @@ impl<'a> Facts<'a> {
         nodes.filter(move |node| !given_up.contains(&node.name))
     }
 
-    pub(super) fn with(&self, role: NodeRole) -> impl Iterator<Item = &'a NodePlan> {
+    pub(super) fn nodes_with_role(&self, role: NodeRole) -> impl Iterator<Item = &'a NodePlan> {
         self.nodes().filter(move |node| node.role == role)
     }
 
     pub(super) fn control_plane(&self) -> impl Iterator<Item = &'a NodePlan> {
-        self.with(NodeRole::ControlPlane)
+        self.nodes_with_role(NodeRole::ControlPlane)
     }
 
     pub(super) fn guest(&self, node: &NodePlan) -> Option<&'a NodeObservation> {

@@ -12,7 +12,7 @@ use crate::observe::state::NodeObservation;
 /// Creates the binding if a control-plane node has such a certificate, or may get one by joining or by an upgrade. Any
 /// other cluster is left as it is.
 pub(super) fn bind(facts: &Facts<'_>, next: &mut Next) {
-    let api = facts.observed.api.seen();
+    let api = facts.observed.api.observation();
     if !api.is_some_and(|api| api.lacks_kubelet_client_binding) {
         return;
     }

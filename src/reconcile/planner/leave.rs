@@ -17,7 +17,7 @@ pub(super) fn remove_recorded(facts: &Facts<'_>, next: &mut Next) {
         next.refusals.push(refusal);
         return;
     }
-    let (Some(api), etcd) = (facts.observed.api.seen(), &facts.observed.etcd) else {
+    let (Some(api), etcd) = (facts.observed.api.observation(), &facts.observed.etcd) else {
         return;
     };
     if facts.leaving().next().is_none() || api.hides_nodes() {
@@ -138,7 +138,10 @@ pub(super) fn remove_unplanned(facts: &Facts<'_>, next: &mut Next) {
         .collect();
     // After a cluster-wide refusal, these nodes may hold the missing data.
     let refused = next.refuses_cluster();
-    let hidden = observed.api.seen().is_some_and(ApiObservation::hides_nodes);
+    let hidden = observed
+        .api
+        .observation()
+        .is_some_and(ApiObservation::hides_nodes);
     // Until the endpoint has settled, clients may still connect through one of them.
     if unknown.is_empty() || refused || hidden || !endpoint::is_settled(facts) {
         return;
@@ -160,7 +163,7 @@ pub(super) fn remove_unplanned(facts: &Facts<'_>, next: &mut Next) {
             next.actions.push(Action::Drain(name.clone()));
         } else if known.is_some() {
             next.actions.push(Action::DeleteNode(name.clone()));
-        } else if (observed.etcd.quorum && observed.api.seen().is_some()) || never_founded {
+        } else if (observed.etcd.quorum && observed.api.observation().is_some()) || never_founded {
             next.actions.push(Action::Remove(name.clone()));
         }
     }

@@ -12,7 +12,7 @@ use super::{Action, Facts, Next};
 pub(super) fn set_aside(facts: &Facts<'_>, next: &mut Next) {
     let run = &facts.observed.run;
     let lost: Vec<_> = silent(facts)
-        .filter(|node| run.gives_up(&node.name))
+        .filter(|node| run.is_declared_lost(&node.name))
         .filter(|node| facts.observed.domains.contains_key(&node.name))
         .filter(|node| !is_blank(facts, node.name.as_str()))
         .map(|node| Action::SetAside(node.name.clone()))

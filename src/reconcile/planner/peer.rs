@@ -39,6 +39,6 @@ mod tests {
         observed.etcd.members.as_mut().unwrap()[0].peer = "http://localhost:2380".to_owned();
         let Next { actions, refusals } = next(&plan, None, &observed);
         assert_eq!((actions, refusals.len()), (vec![], 1), "{refusals:?}");
-        assert!(refusals[0].mend.contains("member update"), "{refusals:?}");
+        assert!(refusals[0].remedy.contains("member update"), "{refusals:?}");
     }
 }

@@ -97,7 +97,7 @@ fn unplanned<'a>(facts: &Facts<'a>) -> Vec<&'a str> {
 /// list.
 fn recover_without_answers(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan]) {
     // An API that answers has a quorum behind it. No member may be given up because a port is closed to regent.
-    if facts.observed.api.seen().is_some() {
+    if facts.observed.api.observation().is_some() {
         next.refuse(RefusalKind::EtcdPortClosed);
         return;
     }
@@ -118,7 +118,7 @@ fn recover_without_answers(facts: &Facts<'_>, next: &mut Next, holders: &[&NodeP
     if lost.is_empty() && !run.backup && is_sound(facts, kept) && has_crashed(facts, kept) {
         // The only member gives up its write-ahead log, and continues from its database.
         let (node, findings) = (&kept.name, &describe_disks(facts, holders));
-        return match run.gives_up(node) {
+        return match run.is_declared_lost(node) {
             true => next.actions.push(Action::Revive(node.clone())),
             false => next.refuse(RefusalKind::OnlyMemberCrashed {
                 name: node,
@@ -138,7 +138,9 @@ fn has_crashed(facts: &Facts<'_>, node: &NodePlan) -> bool {
 /// The best survivor that the user has not given up. Failing that, a sound one that the user should keep after all.
 fn best_to_keep<'a>(facts: &Facts<'a>, holders: &[&'a NodePlan]) -> Option<&'a NodePlan> {
     let (run, holders) = (&facts.observed.run, holders.iter().copied());
-    let left = holders.clone().filter(|node| !run.gives_up(&node.name));
+    let left = holders
+        .clone()
+        .filter(|node| !run.is_declared_lost(&node.name));
     survivor(facts, left).or_else(|| survivor(facts, holders.filter(|node| is_sound(facts, node))))
 }
 
@@ -202,12 +204,12 @@ fn continue_without(
     let run = &facts.observed.run;
     let is_lost = |node: &NodePlan| {
         let silent = facts.observed.etcd.progress(&node.name).is_none();
-        lost.contains(&node.name.as_str()) || (silent && run.gives_up(&node.name))
+        lost.contains(&node.name.as_str()) || (silent && run.is_declared_lost(&node.name))
     };
     let (etcd, findings) = (&facts.observed.etcd, &describe_disks(facts, holders));
     let is_unchecked = |node: &&NodePlan| {
         let database = etcd.database(&node.name);
-        matches!(database, Some(Database::Unchecked(_))) && !run.gives_up(&node.name)
+        matches!(database, Some(Database::Unchecked(_))) && !run.is_declared_lost(&node.name)
     };
     if holders.iter().any(is_unchecked) {
         return next.refuse(RefusalKind::DatabaseUnchecked { findings });
@@ -279,7 +281,7 @@ fn describe_disks(facts: &Facts<'_>, holders: &[&NodePlan]) -> String {
 fn give_up(facts: &Facts<'_>, lost: &[&str], survivor: &NodePlan) -> Vec<Action> {
     let run = &facts.observed.run;
     let there = |name: &&NodeName| {
-        let still = run.gives_up(name);
+        let still = run.is_declared_lost(name);
         still && facts.observed.domains.contains_key(name) && !is_blank(facts, name.as_str())
     };
     let lost = run.lost.iter().filter(|name| lost.contains(&name.as_str()));

@@ -15,17 +15,17 @@ pub struct Refusal {
     /// The affected node, or `None` if the refusal concerns the whole cluster.
     pub node: Option<NodeName>,
     /// The problem that regent observed.
-    pub seen: String,
+    pub problem: String,
     /// How the user can fix the problem.
-    pub mend: String,
+    pub remedy: String,
 }
 
 impl Refusal {
     pub(crate) fn new(node: Option<&NodeName>, problem: String, fix: impl Into<String>) -> Self {
         Self {
             node: node.cloned(),
-            seen: problem,
-            mend: fix.into(),
+            problem,
+            remedy: fix.into(),
         }
     }
 
@@ -43,8 +43,8 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node {
-            Some(node) => write!(f, "{node}: {}; {}", self.seen, self.mend),
-            None => write!(f, "{}; {}", self.seen, self.mend),
+            Some(node) => write!(f, "{node}: {}; {}", self.problem, self.remedy),
+            None => write!(f, "{}; {}", self.problem, self.remedy),
         }
     }
 }

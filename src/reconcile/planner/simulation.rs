@@ -276,7 +276,7 @@ fn one_becomes_three_from_every_point_and_goes_back_before_the_second() {
             }
             let mut result = resume(&model);
             if let (true, Err(ReconcileError::Refused(refusals))) = (rolled_back, &result) {
-                let problem = &refusals[0].seen;
+                let problem = &refusals[0].problem;
                 assert!(problem.contains("no way back"), "{place}: {refusals:?}");
                 refused += 1;
                 model.plan = with_images(3, 1);

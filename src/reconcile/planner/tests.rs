@@ -96,7 +96,7 @@ fn no_client_is_switched_after_a_failure() {
         }
         let result = next(&wanted, Some(&plain), &observed);
         assert_eq!(result.actions, []);
-        assert!(result.refusals[0].seen.starts_with(why), "{result:?}");
+        assert!(result.refusals[0].problem.starts_with(why), "{result:?}");
     }
 }
 
@@ -224,7 +224,7 @@ fn one_silent_node_does_not_hide_the_others() {
     let result = next(&plan, None, &observed);
     assert_eq!(result.actions, [Action::JoinWorker(name("w1"))]);
     assert!(
-        result.refusals[0].seen.contains("member on m3"),
+        result.refusals[0].problem.contains("member on m3"),
         "{result:?}"
     );
 }

@@ -11,7 +11,7 @@ use crate::operations::upgrade;
 /// The cluster's version, if its owner has upgraded its host nodes beyond `cluster.yaml`. regent never rolls that back.
 fn newer_version(facts: &Facts<'_>) -> Option<KubernetesVersion> {
     facts.wanted.hosts().next()?;
-    let stored = facts.observed.api.seen()?.told.as_ref()?;
+    let stored = facts.observed.api.observation()?.told.as_ref()?;
     let version = stored.version();
     version.filter(|version| *version > facts.wanted.kubernetes)
 }
@@ -19,7 +19,8 @@ fn newer_version(facts: &Facts<'_>) -> Option<KubernetesVersion> {
 /// Refuses joins and configuration changes in a cluster that is newer than the plan. Either would use the older
 /// version.
 pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
-    let (Some(version), Some(api)) = (newer_version(facts), facts.observed.api.seen()) else {
+    let (Some(version), Some(api)) = (newer_version(facts), facts.observed.api.observation())
+    else {
         return;
     };
     let wanted = facts.wanted;
@@ -47,7 +48,11 @@ pub(super) fn update_configuration(facts: &Facts<'_>, next: &mut Next) {
     if newer_version(facts).is_some() {
         return;
     }
-    let stored = facts.observed.api.seen().and_then(|api| api.told.as_ref());
+    let stored = facts
+        .observed
+        .api
+        .observation()
+        .and_then(|api| api.told.as_ref());
     if stored.is_some_and(|stored| !stored.fits(facts.wanted)) {
         next.actions.push(Action::Configuration);
     }
@@ -86,7 +91,7 @@ pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
 /// images, and kube-proxy must not be newer than an API server. It also waits while a recorded node is missing from the
 /// plan, because that node may be about to return.
 pub(super) fn addons_are_outdated(facts: &Facts<'_>) -> bool {
-    let Some(api) = facts.observed.api.seen() else {
+    let Some(api) = facts.observed.api.observation() else {
         return false;
     };
     let version = facts.wanted.kubernetes.tag();

@@ -133,7 +133,7 @@ async fn require(site: &Site, writes: &[DryRun], limit: Duration) -> Result<(), 
     loop {
         let obstacles = rejected(site, writes).await.unwrap_or_default();
         let may_clear = !obstacles.is_empty() && obstacles.iter().all(|it| it.wait.is_some());
-        if !may_clear || !wait.again().await {
+        if !may_clear || !wait.pause_for_retry().await {
             return refuse(obstacles.into_iter().map(|it| it.refusal).collect());
         }
     }
@@ -148,7 +148,6 @@ pub(crate) async fn require_rejoin(site: &Site, nodes: &[NodeName]) -> Result<()
 
 /// A rotation that writes objects through the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Rotation {
     Authorities,
     SecretsKey,

@@ -58,7 +58,7 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
     let mut obstacles: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
     if scope.changes_version() {
         for obstacle in &mut obstacles {
-            obstacle.refusal.mend +=
+            obstacle.refusal.remedy +=
                 "; `upgrade: {strategy: in-place}` in cluster.yaml upgrades without deleting disks";
         }
     }
@@ -161,7 +161,7 @@ async fn paths_with_files(
     let command = site
         .node(node)?
         .command([&["sh", "-c", HAS_FILES, "sh"], mounts].concat());
-    let deadline = ASK.max(ObserveTimeouts::of(site).node);
+    let deadline = ASK.max(ObserveTimeouts::of(&site.plan).node);
     let output = command.stdin(input).deadline(deadline).run().await.ok()?;
     Some(output.lines().map(str::to_owned).collect())
 }
@@ -235,7 +235,7 @@ mod tests {
         let fix = |kind| {
             obstacle(&"w1".parse().unwrap(), &data(kind), Disk::Deleted, true)
                 .refusal
-                .mend
+                .remedy
         };
         let (name, claim) = ("data".to_owned(), None);
         let of_volume = fix(DataKind::Volume { name, claim });

@@ -6,7 +6,7 @@
 use camino::Utf8Path;
 use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::{Site, SkippableCheck};
-use regent_model::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadms, is_written};
+use regent_model::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadm_credential, is_output_flag};
 
 use super::node_addresses::{Setting, extra_args, patches};
 use super::scope::Scope;
@@ -46,7 +46,7 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
     settings.retain(|setting| {
         let (flag, path) = (setting.flag, Utf8Path::new(setting.value));
         let reads = FILE_FLAGS.iter().any(|end| flag.ends_with(end))
-            && !is_written(flag)
+            && !is_output_flag(flag)
             && flag != "log-file";
         let mounted = plan.custom.host_path(setting.component, path);
         let on_node = mounted.as_deref().unwrap_or(path);
@@ -89,7 +89,7 @@ fn is_read_from_server(plan: &Plan, setting: &Setting<'_>) -> bool {
 fn is_made_by_kubeadm(layout: &Layout, path: &Utf8Path) -> bool {
     match layout.pki_name(path).as_deref() {
         Some(file) => KEYS.contains(&file) || DERIVED.contains(&file),
-        None => is_kubeadms(path),
+        None => is_kubeadm_credential(path),
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) async fn check(
         .into_iter()
         .partition(|it| it.component == "kubelet");
     let mut obstacles = Vec::new();
-    if let Some(image) = site.lab.record().image.filter(|it| it.is_there()) {
+    if let Some(image) = site.lab.record().image.filter(|it| it.is_in_store()) {
         let in_image = |path: &str| {
             image
                 .root
@@ -156,9 +156,10 @@ async fn from_peer(
     (now, wanted): (&Plan, &Plan),
     settings: &[Setting<'_>],
 ) -> Vec<Obstacle> {
-    let (Ok(mut copied), Ok(peer)) =
-        futures::join!(kubernetes.read_by_servers(), control_plane::member(site))
-    else {
+    let (Ok(mut copied), Ok(peer)) = futures::join!(
+        kubernetes.read_by_servers(),
+        control_plane::working_control_plane_node(site)
+    ) else {
         return Vec::new();
     };
     copied.extend(custom_pki_files(&wanted.layout, &wanted.extra_args));

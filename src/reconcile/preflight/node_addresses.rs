@@ -164,7 +164,7 @@ mod tests {
     fn problems(plan: &Plan) -> Vec<String> {
         let created: Vec<_> = plan.nodes.iter().collect();
         let obstacles = check(plan, &created).into_iter();
-        obstacles.map(|it| it.refusal.seen).collect()
+        obstacles.map(|it| it.refusal.problem).collect()
     }
 
     fn with_flag(control_plane: u8, flag: &str, value: &str) -> Plan {

@@ -48,7 +48,7 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) 
     let namesakes = added
         .into_iter()
         .filter_map(|node| name_in_use(node, nodes.get(node.name.as_str())?));
-    let obstacle = |it: Refusal| Obstacle::new(CONCERN, it.node.as_ref(), it.seen, &it.mend);
+    let obstacle = |it: Refusal| Obstacle::new(CONCERN, it.node.as_ref(), it.problem, &it.remedy);
     let refusals = refusals.into_iter().chain(namesakes);
     refusals.map(obstacle).collect()
 }

@@ -30,7 +30,6 @@ type Sources = BTreeMap<Content, PathBuf>;
 
 impl Store {
     /// Returns the registered tree hash of each path.
-    #[doc(hidden)]
     pub fn tree_hashes<'p>(
         &self,
         paths: impl IntoIterator<Item = &'p StorePath>,
@@ -43,7 +42,6 @@ impl Store {
     }
 
     /// Writes a bundle, and returns its size. `out` is replaced only by a complete bundle.
-    #[doc(hidden)]
     pub fn pack(
         &self,
         paths: &BTreeSet<StorePath>,

@@ -4,7 +4,6 @@ use crate::{FileError, Sha256};
 
 /// The reason why a file could not be downloaded. No variant contains a login.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DownloadError {
     /// A local file operation failed.
     #[error(transparent)]

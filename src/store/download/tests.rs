@@ -131,7 +131,6 @@ fn a_busy_server_gets_the_time_that_it_asks_for() {
     assert_eq!(retry_after("soon"), None);
 }
 
-/// UBUNTU-MIRROR
 #[test]
 fn a_rate_limit_is_waited_out() {
     let server = Server::answering(|request| match request.number {

@@ -107,6 +107,6 @@ fn mirror_password_is_redacted() {
         assert_contains(&message, "http://127.0.0.1:");
         assert_lacks(&message, "secret");
     }
-    assert_eq!(Mirrors::told("https://a:b@c"), "https://c");
-    assert_eq!(Mirrors::told("https://c/d@e"), "https://c/d@e");
+    assert_eq!(Mirrors::url_without_login("https://a:b@c"), "https://c");
+    assert_eq!(Mirrors::url_without_login("https://c/d@e"), "https://c/d@e");
 }

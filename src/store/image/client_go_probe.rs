@@ -25,7 +25,6 @@ const USER: &str = "65532:65532";
 
 /// The probe's image for one architecture.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ClientGoProbe {
     /// Its name on a node. The tag comes from the binary's store path, because a node may have another build.
     pub(crate) reference: String,
@@ -93,7 +92,7 @@ fn module() -> Result<ModuleRecipe, ImageError> {
 }
 
 /// Builds the image of the client-go probe for a plan's nodes, unless the store has it. Returns its archives.
-/// `regent::verify::run` looks for them in the store that holds the cluster's node image.
+/// `regent_verify::run` looks for them in the store that holds the cluster's node image.
 ///
 /// # Errors
 /// When the lock file is unreadable, or the Go toolchain or modules cannot be fetched or built.

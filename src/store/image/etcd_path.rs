@@ -18,7 +18,6 @@ use crate::Derivation;
 
 /// A release of etcd 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[doc(hidden)]
 #[display("3.{minor}.{patch}")]
 pub struct EtcdVersion {
     pub minor: u16,
@@ -94,7 +93,6 @@ impl PatchImage {
         format!("regent.internal/etcd:{}", self.0)
     }
 
-    #[doc(hidden)]
     pub fn derivation(self, lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
         etcd_image(
             lock,

@@ -22,7 +22,7 @@ use crate::{
 const GO: Tool = Tool {
     program: "go",
     oldest_go: Some((1, 19)),
-    mend: "apt-get install golang-go",
+    remedy: "apt-get install golang-go",
 };
 
 /// The pinned Go toolchain, so that the host's Go cannot affect the output.

@@ -74,7 +74,6 @@ mod tests {
         assert_ne!(inode(&from.join("a/b")), inode(&to.join("a/b")));
     }
 
-    /// OPAQUE-DIRECTORY
     #[test]
     fn an_opaque_directory_stays_opaque() {
         let directory = tempfile::tempdir().unwrap();

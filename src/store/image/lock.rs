@@ -75,7 +75,6 @@ pub struct LockedPackage {
 
 /// An error in reading or writing a lock file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LockError {
     /// The file cannot be read or written.
     #[error(transparent)]
@@ -94,7 +93,6 @@ pub enum LockError {
 /// A mismatch between the lock file and the recipes or mirrors.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "problem", rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Problem {
     /// The recipes are for another Debian release.
     #[error("the recipes are for {wanted}, but the lock file is for {locked}")]

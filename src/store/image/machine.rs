@@ -12,7 +12,7 @@ use super::embedded;
 use super::link::link_tree;
 use super::lock::{Lock, Purpose};
 use super::node_image::ImageError;
-use super::node_root::{lay, make_room};
+use super::node_root::{apply_recipe, prepare_path};
 use super::parts::packages;
 use super::recipe::{self, DebianRecipe, NodeRecipe};
 use crate::{Build, BuildError, Builder, Derivation, Encoding, at, normalise, remove};
@@ -184,9 +184,9 @@ impl Builder for Disk {
             (modules.join(MODULES), MODULES),
         ];
         for (from, below) in trees {
-            link_tree(&from, make_room(&root, below)?)?;
+            link_tree(&from, prepare_path(&root, below)?)?;
         }
-        lay(&root, &self.recipe, &embedded::directory(FILES))?;
+        apply_recipe(&root, &self.recipe, &embedded::directory(FILES))?;
         normalise(root.as_std_path()).map_err(at(&root))?;
         File::create(&build.out)
             .and_then(|disk| disk.set_len(SIZE))

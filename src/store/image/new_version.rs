@@ -22,7 +22,6 @@ use crate::{BuildError, FileError, at, write_atomically};
 
 /// An error in adding a version.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NewVersionError {
     /// A file operation failed.
     #[error(transparent)]

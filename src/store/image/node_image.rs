@@ -44,7 +44,6 @@ pub struct MachineImage {
 
 /// An error in building a node image.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImageError {
     /// This version of Kubernetes is neither built in nor pinned in the lock file.
     #[error(
@@ -282,13 +281,12 @@ impl NodeImage {
     }
 
     /// The directory of the store that holds it.
-    #[doc(hidden)]
     pub fn store(&self) -> Option<&Utf8Path> {
         self.root.parent()
     }
 
     /// Whether the image is still in the store.
-    pub fn is_there(&self) -> bool {
+    pub fn is_in_store(&self) -> bool {
         let disk = self.machine.as_ref().map(|machine| &machine.disk);
         let mut parts = [&self.root, &self.containerd].into_iter().chain(disk);
         parts.all(|part| part.exists())

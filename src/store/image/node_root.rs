@@ -50,11 +50,11 @@ impl Builder for NodeRoot {
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         let root = &build.out;
         link_tree(build.input(&self.debian), root)?;
-        lay(root, &self.recipe, &embedded::directory(FILES))?;
+        apply_recipe(root, &self.recipe, &embedded::directory(FILES))?;
         for (name, binary) in &self.binaries {
             let path = match name.contains('/') {
-                true => make_room(root, name)?,
-                false => make_room(root, &format!("usr/bin/{name}"))?,
+                true => prepare_path(root, name)?,
+                false => prepare_path(root, &format!("usr/bin/{name}"))?,
             };
             link_tree(build.input(binary), &path)?;
         }
@@ -63,7 +63,7 @@ impl Builder for NodeRoot {
 }
 
 /// Applies a recipe and its files to the tree at `root`, without writing into hard-linked files.
-pub(super) fn lay(
+pub(super) fn apply_recipe(
     root: &Utf8Path,
     recipe: &NodeRecipe,
     files: &[Embedded],
@@ -76,7 +76,7 @@ pub(super) fn lay(
         fs::create_dir_all(&path).map_err(at(&path))?;
     }
     for file in files {
-        let path = make_room(root, file.path)?;
+        let path = prepare_path(root, file.path)?;
         write_file(&path, file.content.as_bytes(), file.mode())?;
     }
     let masks = recipe
@@ -84,7 +84,7 @@ pub(super) fn lay(
         .iter()
         .map(|unit| (format!("etc/systemd/system/{unit}"), "/dev/null".to_owned()));
     for (link, target) in recipe.links.clone().into_iter().chain(masks) {
-        let path = make_room(root, &link)?;
+        let path = prepare_path(root, &link)?;
         symlink(target, &path).map_err(at(&path))?;
     }
     Ok(())
@@ -92,7 +92,7 @@ pub(super) fn lay(
 
 /// Creates a path's parent directory and removes any existing file. Files are shared with other trees, so they must be
 /// replaced, never overwritten.
-pub(super) fn make_room(root: &Utf8Path, path: &str) -> Result<camino::Utf8PathBuf, FileError> {
+pub(super) fn prepare_path(root: &Utf8Path, path: &str) -> Result<camino::Utf8PathBuf, FileError> {
     let path = root.join(path);
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory).map_err(at(directory))?;

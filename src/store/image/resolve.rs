@@ -19,7 +19,6 @@ use crate::{FetchError, FileError, Mirrors, at, is_offered};
 
 /// An error in resolving packages.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ResolveError {
     /// A file operation failed.
     #[error(transparent)]

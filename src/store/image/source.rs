@@ -108,7 +108,7 @@ impl Request {
             (Source::Auto, None) if self.needs.requires_upstream() => {
                 (Source::Upstream, Some("only upstream has runc for arm64"))
             }
-            (Source::Auto, None) => self.at_hand(&mut known)?,
+            (Source::Auto, None) => self.source_already_present(&mut known)?,
             (source, _) => (source, None),
         };
         let mut why = why.map(str::to_owned);
@@ -150,7 +150,7 @@ impl Request {
 
     /// Returns the source that the lock file or the store already has, and the reason; else [`Source::Auto`]. Adds the
     /// store's pins to `known`.
-    fn at_hand(
+    fn source_already_present(
         &self,
         known: &mut UpstreamPins,
     ) -> Result<(Source, Option<&'static str>), ImageError> {

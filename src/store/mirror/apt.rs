@@ -55,7 +55,7 @@ pub(super) struct Entry {
 
 impl Entry {
     /// Whether Debian has signed it. None if neither its keys nor a release file that apt has fetched tell.
-    pub(super) fn is_debians(&self, read: Read<'_>) -> Option<bool> {
+    pub(super) fn is_signed_by_debian(&self, read: Read<'_>) -> Option<bool> {
         if self.has_debians_keys {
             return Some(true);
         }

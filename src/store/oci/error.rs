@@ -4,7 +4,6 @@ use crate::FileError;
 
 /// The reason why a registry operation failed. No variant contains a password, a token or a signed URL.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OciError {
     /// An image reference or digest is malformed.
     #[error("`{text}` is not an image reference: {reason}")]

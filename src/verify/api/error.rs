@@ -82,13 +82,11 @@ impl ApiError {
     }
 
     /// Whether admission control denied an object. A retry would be denied too.
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         DENIALS.iter().any(|words| self.why.contains(words))
     }
 
     /// Whether an admission policy or webhook denied an object, which a label may fix.
-    #[doc(hidden)]
     pub fn is_policy_denial(&self) -> bool {
         self.is_denial() && self.why.contains("denied ")
     }

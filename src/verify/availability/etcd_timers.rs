@@ -119,10 +119,10 @@ mod tests {
         let of = |fsyncs: [&str; 2]| judge(&fsyncs.map(metrics), ElectionTimeout::SHORTEST);
         let what = "election timeout 250 ms; round trip 0.8 ms, typical fsync up to 4 ms";
         assert_eq!(of(["0.002", "0.004"]), Some(fine(what)));
-        let Some(State::Doubtful { mend, .. }) = of(["0.002", "0.064"]) else {
+        let Some(State::Doubtful { remedy, .. }) = of(["0.002", "0.064"]) else {
             panic!("a slow disk goes unnoticed");
         };
-        assert!(mend.contains(r#"election-timeout: "650""#), "{mend}");
+        assert!(remedy.contains(r#"election-timeout: "650""#), "{remedy}");
         assert_eq!(judge(&[String::new()], ElectionTimeout::SHORTEST), None);
     }
 

@@ -65,13 +65,13 @@ mod tests {
     #[test]
     fn the_fix_for_slow_load_balancers_keeps_the_timers_of_pods() {
         let slow = state(|spec| spec.load_balancer.tuning = Tuning::KubeadmDocs);
-        let Some(State::Doubtful { what, mend }) = slow else {
+        let Some(State::Doubtful { what, remedy }) = slow else {
             panic!("{slow:?}");
         };
         assert!(what.contains("about 11 s"), "{what}");
         assert!(
-            mend.contains("`loadBalancer.tuning: fast` in cluster.yaml"),
-            "{mend}"
+            remedy.contains("`loadBalancer.tuning: fast` in cluster.yaml"),
+            "{remedy}"
         );
     }
 }

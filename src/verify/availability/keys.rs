@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use regent_infra::host_checks::{State, doubtful, fine, missing};
 
-use super::Seen;
+use super::ObservedCluster;
 
 /// The warning period before expiry. kubeadm's certificates last a year, and are renewed by an upgrade or manually.
 const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
@@ -11,7 +11,7 @@ const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 const RENEW: &str = "run `regent up` (step `renew certificates`, or `restore` if files are missing too); manually: run \
     `kubeadm certs renew all` on every control-plane node and restart its static pods";
 
-pub(super) fn certificates(cluster: &Seen, now: Timestamp) -> State {
+pub(super) fn certificates(cluster: &ObservedCluster, now: Timestamp) -> State {
     if cluster.unproven > 0 {
         let all = cluster.shown.len() + cluster.unproven;
         let what = format!(
@@ -37,7 +37,7 @@ pub(super) fn certificates(cluster: &Seen, now: Timestamp) -> State {
 }
 
 /// kubeadm deletes the Secret after two hours by design. An operator who replaces a node must know that.
-pub(super) fn uploaded(cluster: &Seen) -> State {
+pub(super) fn uploaded(cluster: &ObservedCluster) -> State {
     fine(match cluster.uploaded {
         None => "not checked: this user may not read Secrets",
         Some(true) => "Secret kubeadm-certs exists",

@@ -14,7 +14,7 @@ pub(super) async fn members(kubernetes: &Kubernetes) -> Result<Vec<PodStatus>, K
     let wait = Wait::new(PROBED, Duration::from_secs(1));
     loop {
         let members = kubernetes.pods("kube-system", "component=etcd").await?;
-        if !may_be_starting(&members, &kubernetes.nodes().await?) || !wait.again().await {
+        if !may_be_starting(&members, &kubernetes.nodes().await?) || !wait.pause_for_retry().await {
             return Ok(members);
         }
     }

@@ -29,10 +29,10 @@ fn pod(name: &str, node: &str) -> PodStatus {
 }
 
 /// A cluster as regent creates it.
-fn good() -> Seen {
+fn good() -> ObservedCluster {
     let masters = ["m1", "m2", "m3"];
     let nodes = masters.map(|name| node(name, true)).into_iter();
-    Seen {
+    ObservedCluster {
         nodes: nodes.chain([node("w1", false)]).collect(),
         by_kubeadm: true,
         endpoint: Some("api.example.com:6443".to_owned()),
@@ -55,14 +55,14 @@ fn good() -> Seen {
     }
 }
 
-fn examined(change: impl FnOnce(&mut Seen)) -> Vec<Finding> {
+fn examined(change: impl FnOnce(&mut ObservedCluster)) -> Vec<Finding> {
     let mut cluster = good();
     change(&mut cluster);
     examine(&cluster, "2026-12-20T00:00:00Z".parse().unwrap())
 }
 
 /// Returns the subject and text of each finding that is not fine.
-fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
+fn wrong(change: impl FnOnce(&mut ObservedCluster)) -> Vec<(String, String)> {
     let wrong = examined(change)
         .into_iter()
         .filter_map(|finding| match finding.state {
@@ -76,7 +76,7 @@ fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
 
 /// Checks that a change causes exactly one finding, which has this subject and contains `what`.
 #[track_caller]
-fn finds(subject: &str, what: &str, change: impl FnOnce(&mut Seen)) {
+fn finds(subject: &str, what: &str, change: impl FnOnce(&mut ObservedCluster)) {
     let wrong = wrong(change);
     let is_named = matches!(&*wrong, [(of, text)] if of == subject && text.contains(what));
     assert!(is_named, "{wrong:?}");
@@ -109,7 +109,8 @@ fn an_external_etcd_needs_three_endpoints() {
 #[test]
 fn a_member_is_waited_for_while_its_kubelet_reports() {
     let mut cluster = good();
-    let waits = |cluster: &Seen| starting::may_be_starting(&cluster.members, &cluster.nodes);
+    let waits =
+        |cluster: &ObservedCluster| starting::may_be_starting(&cluster.members, &cluster.nodes);
     assert!(!waits(&cluster));
     cluster.members[1].ready = false;
     assert!(waits(&cluster));
@@ -203,7 +204,7 @@ fn an_unchecked_member_list_is_reported() {
 /// A member that is rebooting keeps its pod.
 #[test]
 fn etcd_s_log_names_members_without_a_pod() {
-    let Seen { nodes, members, .. } = good();
+    let ObservedCluster { nodes, members, .. } = good();
     let complaint = |address: &str| {
         format!(
             r#"{{"level":"warn","msg":"prober detected unhealthy status","error":"dial tcp {address}:2380: connect: no route to host"}}"#

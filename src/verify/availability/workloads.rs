@@ -16,7 +16,6 @@ const MAX_TEXT: usize = 2000;
 
 /// A line of `doctor --cluster`.
 #[derive(Debug, Serialize)]
-#[doc(hidden)]
 pub struct ClusterFinding {
     #[serde(flatten)]
     pub finding: Finding,

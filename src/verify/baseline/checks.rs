@@ -36,7 +36,6 @@ pub(super) fn outages<'a>(verdicts: impl Iterator<Item = &'a Verdict>) -> Outage
 
 impl Baseline {
     /// Describes the checks that cannot be compared, given the names of those in `cluster.yaml`.
-    #[doc(hidden)]
     pub fn unmatched_checks(&self, names: &[&str]) -> Vec<String> {
         let recorded = self.checks.keys();
         let gone = recorded.filter(|name| !names.contains(&name.as_str()));
@@ -52,7 +51,6 @@ impl Baseline {
     }
 
     /// Like [`worse`](Self::worse), for the checks that both have.
-    #[doc(hidden)]
     pub fn worse_checks(&self, now: &Self, slower: f64) -> Vec<CheckRegression> {
         let both = self.checks.iter().filter_map(|(check, before)| {
             let (before, now) = (lengths(before), lengths(now.checks.get(check)?));

@@ -283,12 +283,15 @@ fn what_cannot_be_compared_is_refused() {
 fn what_is_worse_is_told_with_its_figures() {
     let mut noise = Noise(4);
     let before = runs(&mut noise, 20, 0.0);
-    let text = compared(&before.worse(&runs(&mut noise, 10, 1200.0), 1.0), 1.0);
+    let text = format_regressions(&before.worse(&runs(&mut noise, 10, 1200.0), 1.0), &[], 1.0);
     let (head, line) = text.split_once('\n').unwrap();
     assert_eq!(head, "worse than the baseline:");
     assert!(line.starts_with("  outage of writes: 1."), "{line}");
     assert!(line.contains(" s → 2."), "{line}");
-    assert_eq!(compared(&[], 1.0), "no worse than the baseline\n");
-    let text = compared(&[], 1.2);
+    assert_eq!(
+        format_regressions(&[], &[], 1.0),
+        "no worse than the baseline\n"
+    );
+    let text = format_regressions(&[], &[], 1.2);
     assert!(text.contains("\n  this host is 20 % slower"), "{text}");
 }

@@ -11,7 +11,6 @@ use ipnet::Ipv4Net;
 use regent_infra::host::user::PrivateListener;
 use regent_model::config::{HostPort, Limit};
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use tokio::io::copy_bidirectional;
 use tokio::task::JoinSet;
 

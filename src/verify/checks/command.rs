@@ -10,7 +10,6 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::host_checks;
 use regent_model::config::Limit;
 use regent_model::event::plain;
-use regent_model::node_time;
 use regent_model::program;
 use regent_model::redact::redact_tail;
 use rustix::fs::{Access, access};

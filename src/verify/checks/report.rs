@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// The measurements of one of the user's checks, from the fault to the end of the run.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub struct CheckReport {
     /// The check's name.
     pub name: String,
@@ -55,7 +54,6 @@ pub struct CheckReport {
 /// The outcome of a ledger check's writes, over the whole run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub struct CheckLedger {
     /// The number of writes.
     pub writes: u64,

@@ -10,7 +10,6 @@ use regent_infra::lab::LabError;
 use regent_model::config::{CheckSpec, Limit, without_credentials};
 use regent_model::event::Events;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::wait::Wait;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -201,7 +200,7 @@ impl Running {
     /// Lists the records of every ledger. A command that fails is repeated for up to `limit`.
     pub(crate) async fn list_ledgers(&self, limit: Duration) {
         let ledgers = self.checks.iter().filter(|check| check.is_ledger());
-        join_all(ledgers.map(|check| check.list_at_last(limit))).await;
+        join_all(ledgers.map(|check| check.list_final_records(limit))).await;
     }
 
     /// Stops the checks, and returns the evidence.
@@ -368,11 +367,11 @@ impl Active {
         }
     }
 
-    async fn list_at_last(&self, limit: Duration) {
+    async fn list_final_records(&self, limit: Duration) {
         let wait = Wait::new(limit, LIST_INTERVAL);
         loop {
             let (attempt, records) = self.list().await;
-            if attempt.is_good() || !wait.again().await {
+            if attempt.is_good() || !wait.pause_for_retry().await {
                 self.log().others.push(Line::List { attempt, records });
                 return;
             }
@@ -384,7 +383,7 @@ impl Active {
         let spec = self.spec();
         let limit = MOVE_TIMEOUT + spec.interval() + spec.time_limit();
         let wait = Wait::new(limit, POLL_INTERVAL);
-        while !self.has_attempt_since(since) && wait.again().await {}
+        while !self.has_attempt_since(since) && wait.pause_for_retry().await {}
     }
 
     fn has_attempt_since(&self, since: Moment) -> bool {

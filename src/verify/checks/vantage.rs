@@ -7,7 +7,6 @@ use std::time::Duration;
 use regent_infra::node::{Node, Tunnel};
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 
 use super::record::{Failure, UNOBSERVED};
 use super::route::{Resolver, Route};

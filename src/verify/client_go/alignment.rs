@@ -7,8 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use regent_model::node_time;
-
 use super::{Event, What};
 use crate::clock::{Moment, micros};
 use crate::evidence::Phases;

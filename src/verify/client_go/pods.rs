@@ -7,7 +7,6 @@ use futures::future::try_join_all;
 use regent_infra::node::NodeError;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 use regent_reconcile::{self as reconcile, ReconcileError};
 use regent_store::image::{ClientGoProbe, ImageError, NodeImage};
@@ -95,7 +94,8 @@ impl Pods<'_> {
         let stored = ClientGoProbe::stored(store, site.plan.architecture_of(first));
         let (reference, archive) = stored.map_err(Box::new)?.ok_or(ClientGoError::NoImage)?;
         let nodes = self.nodes.iter();
-        let imports = nodes.map(|node| reconcile::give_archive(site, node, &reference, &archive));
+        let imports =
+            nodes.map(|node| reconcile::import_own_archive(site, node, &reference, &archive));
         try_join_all(imports).await.map_err(Box::new)?;
         for body in objects(&site.plan, self.namespace, &self.nodes, &reference) {
             api.make(self.namespace, body).await?;

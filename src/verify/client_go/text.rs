@@ -171,7 +171,7 @@ mod tests {
     use crate::client_go::Record;
     use crate::client_go::fixture::{edit, with_client_go};
     use crate::fixture::{FAULT, evidence};
-    use crate::{Baseline, brief, judge, series, summary};
+    use crate::{Baseline, judge, series, short_summary, summary};
 
     #[test]
     fn the_terminal_shows_both_groups_with_their_resolution() {
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(lines[2], "m2 (hit) 31.76 s 50 ms 16.00 s 3 ms");
         assert!(lines[3].starts_with("another API server 0.00 s"), "{text}");
         assert!(lines[4].contains("still stale when the fault ended"));
-        assert!(brief(&verdict).contains(&text) && summary(&verdict).contains(&text));
+        assert!(short_summary(&verdict).contains(&text) && summary(&verdict).contains(&text));
     }
 
     #[test]

@@ -12,7 +12,6 @@ use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_load::Load;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::Plan;
 use regent_reconcile::{self as reconcile, ReconcileError};
 use serde_json::{Value, json};
@@ -54,7 +53,6 @@ const ALL: &str = "all";
 
 /// Why the probe pods could not be started or read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum ClientsError {
     /// An API request failed.
     #[error(transparent)]
@@ -102,7 +100,7 @@ impl<'a> Clients<'a> {
     pub(crate) async fn import_image(&self) -> Result<(), ClientsError> {
         let nodes = self.site.plan.nodes.iter();
         for node in nodes.filter(|node| !node.kind().has_regent_image()) {
-            let given = reconcile::give_image(self.site, &node.name, IMAGE).await;
+            let given = reconcile::import_own_image(self.site, &node.name, IMAGE).await;
             given.map_err(Box::new)?;
         }
         Ok(())
@@ -122,7 +120,7 @@ impl<'a> Clients<'a> {
 
     /// Waits until the probe pods on the returned nodes, old or recreated, get good responses. Returns the errors of
     /// those that do not.
-    pub(crate) async fn again(&self, back: &[NodeName]) -> Vec<ClientsError> {
+    pub(crate) async fn await_returned_pods(&self, back: &[NodeName]) -> Vec<ClientsError> {
         let there = self.nodes().filter(|node| back.contains(node));
         let served = join_all(there.map(|node| self.served(node, NEXT))).await;
         served.into_iter().filter_map(Result::err).collect()
@@ -223,7 +221,7 @@ async fn pod_log(
         return Ok(String::new());
     };
     let directory = format!("/var/log/pods/{namespace}_{daemon_set}");
-    let script = PROBE_LOG.with([directory.as_str(), shown]);
+    let script = PROBE_LOG.with_arguments([directory.as_str(), shown]);
     session.script(script).deadline(START_TIMEOUT).run().await
 }
 

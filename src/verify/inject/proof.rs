@@ -10,7 +10,6 @@ use regent_infra::provider::{self, DomainState};
 use regent_load::get;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::NodeRole;
 use regent_model::wait::Wait;
 
@@ -89,7 +88,7 @@ impl Injector<'_> {
                     !before.is_empty() && !now.is_empty() && now != before,
                 ),
             };
-            if holds || !wait.again().await {
+            if holds || !wait.pause_for_retry().await {
                 return Proof { what, holds };
             }
         }
@@ -120,7 +119,7 @@ impl Injector<'_> {
     }
 
     async fn measure_in_node(&self, name: &NodeName, impairment: Impairment) -> (String, bool) {
-        let measured = fault::seen(self.site, name, impairment).await;
+        let measured = fault::measure_effect(self.site, name, impairment).await;
         measured.unwrap_or_else(|error| (format!("{name} can be measured ({error})"), false))
     }
 
@@ -136,7 +135,7 @@ impl Injector<'_> {
         };
         match fault {
             fault::Fault::Within(impairment) => {
-                match fault::seen(self.site, node, *impairment).await {
+                match fault::measure_effect(self.site, node, *impairment).await {
                     Ok((_, true)) => Ok(()),
                     Ok((what, false)) => Err(format!(
                         "the fault did not last: it is no longer true that {what}"

@@ -8,7 +8,6 @@ use std::time::Duration;
 use regent_infra::fault::{self, FaultError};
 use regent_infra::provider::{DomainState, ProviderError};
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodePlan, NodeRole};
 use regent_reconcile as reconcile;
 
@@ -167,7 +166,6 @@ fn balances<'a>(
 mod tests {
     use super::*;
 
-    /// LB-TARGET
     #[test]
     fn a_load_balancer_is_back_once_it_uses_every_server() {
         let names = |names: &[&str]| -> Vec<NodeName> {

@@ -16,7 +16,6 @@ pub(crate) use void::{Doubt, Void};
 /// The category of one of a verdict's reasons. Programs use it instead of the reason's wording, which may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ReasonKind {
     /// Data was lost or altered, or responses contradict each other.
     Integrity,

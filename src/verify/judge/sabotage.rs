@@ -216,7 +216,6 @@ fn hanging_clients_are_noticed_on_every_api_server() {
     });
 }
 
-/// WRITE-HANG
 #[test]
 fn a_write_may_hang_until_etcd_times_out() {
     let hanging = |seconds: f64| {

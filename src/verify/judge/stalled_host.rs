@@ -216,7 +216,7 @@ impl Calm {
             let outages = real_outages(&requests, Budget::of(*probe));
             real.extend((!outages.is_empty()).then_some(Budget::of(*probe)));
             for (sample, request) in lane.iter_mut().zip(requests) {
-                if let Some(end) = stalls.calm_end(request, &outages) {
+                if let Some(end) = stalls.end_without_stalls(request, &outages) {
                     (sample.start, sample.end) = (sample.start.min(end), end);
                     sample.outcome = Outcome::Good;
                 }
@@ -243,7 +243,7 @@ impl Calm {
             let requests = Vec::from_iter(lane.iter().map(|it| of_question(it)));
             let outages = real_outages(&requests, Budget::inside(of));
             for (question, request) in lane.into_iter().zip(requests) {
-                if let Some(end) = stalls.calm_end(request, &outages) {
+                if let Some(end) = stalls.end_without_stalls(request, &outages) {
                     (question.end, question.outcome) = (end, "good".to_owned());
                 }
             }

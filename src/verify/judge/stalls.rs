@@ -66,7 +66,7 @@ impl<'a> Stalls<'a> {
             run,
             all: spans(&|it| it.is_stalled() || (it.is_saturated() && it.start >= shared_from)),
             severe: spans(&|it| match run.tester.nodes_have_priority {
-                true => it.is_held_up(),
+                true => it.is_wholly_stalled(),
                 false => it.is_stalled(),
             }),
         }
@@ -112,7 +112,11 @@ impl<'a> Stalls<'a> {
     }
 
     /// Returns when a request would have succeeded on a calm host. None if it would have failed there too.
-    pub(super) fn calm_end(&self, request: Request, real_outages: &Spans) -> Option<Moment> {
+    pub(super) fn end_without_stalls(
+        &self,
+        request: Request,
+        real_outages: &Spans,
+    ) -> Option<Moment> {
         let (start, end) = (request.scheduled, request.end);
         if request.is_unserved() && real_outages.contains(request.start) {
             None

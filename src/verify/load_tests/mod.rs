@@ -69,7 +69,11 @@ async fn wait(probes: &Probes, pick: impl Fn((u64, u64)) -> u64, wanted: u64) {
     let before = counted();
     let wait = Wait::new(Duration::from_secs(60), Duration::from_millis(5));
     while counted() < before + wanted {
-        assert!(wait.again().await, "good and bad: {:?}", probes.counts());
+        assert!(
+            wait.pause_for_retry().await,
+            "good and bad: {:?}",
+            probes.counts()
+        );
     }
 }
 
@@ -306,7 +310,7 @@ async fn clients_that_hang_leave_room_for_others() {
     probes.stop().await.unwrap();
 }
 
-/// ROOM. Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
+/// Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
 #[test]
 fn a_shell_s_default_file_limit_is_raised() {
     let test = "load_tests::clients_that_hang_leave_room_for_others";
@@ -318,7 +322,7 @@ fn a_shell_s_default_file_limit_is_raised() {
 async fn a_connection_is_reused_while_requests_succeed() {
     let fake = Fake::start().await;
     let each = fake.endpoint();
-    let keeping = each.keeping();
+    let keeping = each.with_connection_reuse();
     // Counts the new connections for three requests.
     for (endpoint, status, wanted) in [(&each, 200, 3), (&keeping, 200, 1), (&keeping, 500, 2)] {
         fake.set(Mode::Status(status));

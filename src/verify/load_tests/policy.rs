@@ -25,7 +25,6 @@ async fn probed(endpoint: &Endpoint) -> Result<Probed, VerifyError> {
     probe(endpoint, &watched, Duration::from_secs(2), &events, &never).await
 }
 
-/// POLICY-DENIES-VERIFY
 #[tokio::test]
 async fn a_denial_names_the_policy_and_leaves_no_namespace() {
     let (fake, endpoint) = with_policy().await;

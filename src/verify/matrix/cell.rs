@@ -210,7 +210,6 @@ impl Cell {
     }
 
     /// Like [`words`](Self::words), with the fault's name that users see.
-    #[doc(hidden)]
     pub fn label(&self) -> String {
         self.describe(Scenario::fault_label, &format!(" of {}", self.target))
     }

@@ -16,7 +16,6 @@ const LENGTH: usize = 100;
 /// One check's result in a cell.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CheckFigures {
     /// The check's name.
     pub name: String,
@@ -63,7 +62,6 @@ impl Matrix {
     ///
     /// # Errors
     /// If cells already have results from other checks: the names of those that were added, removed or changed.
-    #[doc(hidden)]
     pub fn bind_checks(&mut self, now: BTreeMap<String, String>) -> Result<(), Vec<String>> {
         let names = self.checks.keys().chain(now.keys());
         let changed = names.filter(|name| self.checks.get(*name) != now.get(*name));

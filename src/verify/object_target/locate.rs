@@ -9,7 +9,6 @@ use regent_clients::kubernetes::{
 };
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::text::printable;
 
 use super::{Kind, ObjectTarget, is_object_name};
@@ -24,7 +23,6 @@ const MAX_NAMES: usize = 12;
 
 /// Why a target has no node.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum LocateError {
     #[error("the target `{target}` has no node: {why}")]
     NoNode { target: ObjectTarget, why: String },

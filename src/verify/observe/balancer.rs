@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use regent_infra::node::Node;
-use regent_model::node_time;
 use serde::Deserialize;
 
 use super::recorder::Recorder;

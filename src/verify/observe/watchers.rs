@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::Node as ApiNode;
 use regent_clients::kubernetes::Leaving;
 use regent_infra::node::Node;
 use regent_infra::provider::{DomainChange, DomainState};
-use regent_model::node_time;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::task::JoinSet;
 
@@ -52,12 +51,19 @@ impl Observers {
             tasks.spawn(journal.run());
         }
         let api = watched.api;
-        tasks.spawn(voters(watched.etcd.keeping(), recorder.clone()));
-        tasks.spawn(etcd(watched.etcd.keeping(), recorder.clone()));
-        tasks.spawn(nodes(api.keeping(), recorder.clone()));
-        tasks.spawn(leases(api.keeping(), recorder.clone()));
+        tasks.spawn(voters(
+            watched.etcd.with_connection_reuse(),
+            recorder.clone(),
+        ));
+        tasks.spawn(etcd(watched.etcd.with_connection_reuse(), recorder.clone()));
+        tasks.spawn(nodes(api.with_connection_reuse(), recorder.clone()));
+        tasks.spawn(leases(api.with_connection_reuse(), recorder.clone()));
         if let Some(namespace) = watched.pods {
-            tasks.spawn(pods(api.keeping(), namespace, recorder.clone()));
+            tasks.spawn(pods(
+                api.with_connection_reuse(),
+                namespace,
+                recorder.clone(),
+            ));
         }
         Self { _tasks: tasks }
     }

@@ -16,7 +16,7 @@ use crate::judge::judge;
 use crate::outage::Window;
 use crate::sample::{Outcome, Probe, Sample};
 use crate::scenario::{Fault, Scenario};
-use crate::summary::{brief, headline, summary};
+use crate::summary::{headline, short_summary, summary};
 use crate::verdict::Verdict;
 
 pub(crate) fn snapshot(name: &str, text: &str) {
@@ -79,8 +79,8 @@ fn a_repeated_run_stays_in_junit_without_failing() {
 
 #[test]
 fn terminal_output() {
-    snapshot("brief-pass.txt", &brief(&judge(&evidence())));
-    snapshot("brief-fail.txt", &brief(&judge(&failed())));
+    snapshot("brief-pass.txt", &short_summary(&judge(&evidence())));
+    snapshot("brief-fail.txt", &short_summary(&judge(&failed())));
     snapshot("summary-pass.txt", &summary(&judge(&evidence())));
     snapshot("summary-fail.txt", &summary(&judge(&failed())));
     assert_eq!(
@@ -372,7 +372,7 @@ fn a_run_that_never_started_shows_its_reason_and_no_measurements() {
     for absent in ["0.00 s", "<svg", "<script", "would have noticed"] {
         assert!(!html.contains(absent), "{absent}");
     }
-    assert_eq!(brief(&verdict).lines().count(), 2);
+    assert_eq!(short_summary(&verdict).lines().count(), 2);
 }
 
 #[test]

@@ -134,7 +134,7 @@ mod tests {
     use crate::report::junit::junit;
     use crate::report::page::page;
     use crate::report::tests::snapshot;
-    use crate::summary::{brief, summary};
+    use crate::summary::{short_summary, summary};
     use crate::workload_impact::fixture::{affected, rename};
 
     #[test]
@@ -145,7 +145,13 @@ mod tests {
         snapshot("workloads.txt", &impact.section(false, "the report"));
         snapshot("workloads.json", &crate::evidence::pretty(impact));
         let outage = "Service default/shop had no reachable endpoint for 40.00 s";
-        assert!(brief(&verdict).lines().next().unwrap().ends_with(outage));
+        assert!(
+            short_summary(&verdict)
+                .lines()
+                .next()
+                .unwrap()
+                .ends_with(outage)
+        );
         let html = page(&evidence, &verdict).unwrap().replace("&#x2f;", "/");
         assert_contains(&html, outage);
         assert_contains(&html, ">Service default/shop</text>");
@@ -180,7 +186,7 @@ mod tests {
         }
         for text in markup
             .into_iter()
-            .chain([brief(&verdict), summary(&verdict)])
+            .chain([short_summary(&verdict), summary(&verdict)])
         {
             assert!(!text.contains(['\u{1b}', '\u{202e}']) && !text.contains("\nPASS"));
         }

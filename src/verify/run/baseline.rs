@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use regent_load::Probes;
-use regent_model::node_time;
 
 use super::Run;
 use crate::clock::Moment;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use regent_model::event::chain;
-use regent_model::node_time;
 
 use super::{RECOVERY_TIMEOUT, Run};
 use crate::checks::{Line, Running, Surroundings};

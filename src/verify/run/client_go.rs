@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use regent_model::event::chain;
-use regent_model::node_time;
 use regent_model::text::printable;
 
 use super::{RECOVERY_TIMEOUT, Run, StageError};

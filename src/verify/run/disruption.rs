@@ -7,7 +7,6 @@ use regent_infra::site::Site;
 use regent_load::Probes;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::node_time;
 use regent_model::plan::{NodePlan, NodeRole};
 
 use super::Run;
@@ -198,7 +197,7 @@ impl Run<'_> {
         let at = self.recorder.clock.now();
         let phases = &self.record.phases;
         let begun = phases.command.or(phases.fault).unwrap_or(at);
-        for (node, running) in left::made_anew(&self.boots, &after) {
+        for (node, running) in left::changed_nodes(&self.boots, &after) {
             let change = if running { RECREATED } else { "undefined" };
             let what = Occurrence::Domain {
                 node: node.to_string(),

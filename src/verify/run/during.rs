@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use regent_infra::lab::Lent;
 use regent_model::event::{Events, chain};
-use regent_model::node_time;
 use regent_model::redact::redact;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;

@@ -47,7 +47,7 @@ impl Run<'_> {
     }
 
     /// Reads the data directly from every etcd member, except those on nodes that were left unhealed.
-    pub(super) async fn kept(&mut self) -> Vec<Kept> {
+    pub(super) async fn read_every_member(&mut self) -> Vec<Kept> {
         let is_away = self.record.phases.fault.is_some() && !self.scenario.heal;
         let away: Vec<_> = self.record.fault.hit().filter(|_| is_away).collect();
         let (kept, trouble) = data::read(&self.etcd, &self.namespace, &away).await;

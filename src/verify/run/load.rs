@@ -116,7 +116,7 @@ impl Run<'_> {
     pub(super) async fn served_again(&self, back: &[NodeName]) -> Vec<String> {
         let clients = Clients::of(self.site, &self.namespace);
         tokio::select! {
-            unserved = clients.again(back) => unserved.iter().map(|error| chain(error)).collect(),
+            unserved = clients.await_returned_pods(back) => unserved.iter().map(|error| chain(error)).collect(),
             () = self.site.interrupt.cancelled() => Vec::new(),
         }
     }

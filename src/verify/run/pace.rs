@@ -41,7 +41,7 @@ fn rate_hz(busy: f64) -> u32 {
 mod tests {
     use super::*;
 
-    /// SLOW-START: a host that was 19 % busy began at 20 per second, and had to lower the rate twice.
+    /// A host that was 19 % busy began at 20 per second, and had to lower the rate twice.
     #[test]
     fn a_busy_host_gets_a_lower_rate() {
         let rates = [0.0, 0.12, 0.19, 1.0].map(rate_hz);

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use regent_model::node_time;
-
 use super::{RECOVERY_TIMEOUT, Run};
 use crate::workload_impact::{Line, Watches, WorkloadBudgetCheck, so_far};
 

@@ -8,7 +8,6 @@ use super::budgets::WorkloadBudgetCheck;
 /// of them first.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WorkloadImpact {
     /// The numbers of the user's objects that were measured.
     pub watched: ObjectCounts,
@@ -178,7 +177,6 @@ pub struct StuckVolume {
 /// Why a pod was stuck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum StuckCause {
     /// It could not be scheduled, because its volume's node affinity allows only an unavailable node.
     NodeAffinity,

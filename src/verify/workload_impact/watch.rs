@@ -13,7 +13,6 @@ use hyper::body::{Bytes, Incoming};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use regent_clients::kubernetes::server_message;
 use regent_load::{Client, Endpoint, Page, first_page};
-use regent_model::node_time;
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

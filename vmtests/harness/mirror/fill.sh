@@ -52,7 +52,7 @@ begin() {
 
 # debian: unpacks Debian's etcd into $mirror/debian/etcd, and the images' lowest layer into $mirror/debian/base. That has
 # the dynamic loader for conda-forge's binaries, and the tools for kube-proxy's iptables and nftables modes.
-# OLD-NFT: as upstream's, that layer is Debian 12's, with nft 1.0.6.
+# As upstream's, that layer is Debian 12's, with nft 1.0.6.
 debian() {
 	local base=$work/assets/base name extract=(mmdebstrap --quiet --mode=root --variant=extract --format=directory)
 	begin "$mirror/debian" || return 0
@@ -129,7 +129,7 @@ manifest() {
 }
 
 # image NAME:TAG: stores an image for several architectures. Only amd64 has a binary, so a client must choose.
-# MANY-PLATFORMS: by default, containerd takes 386 for its own too.
+# By default, containerd takes 386 for its own too.
 image() {
 	local name=${1%:*} tag=${1##*:} user=0 base=() entrypoint binaries manifests
 	begin "$mirror/images/$name/$tag" || return 0

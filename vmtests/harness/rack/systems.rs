@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::{Mirrors, Sha256};
+use regent_store::{Mirrors, Sha256};
 
 use super::FILES;
 use crate::harness::check::Result;

@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 
 use camino::Utf8PathBuf;
-use regent::config::{ClusterSpec, Driver, PodNetwork};
-use regent::event::Events;
-use regent::plan::derive::{self, ReferencedFiles};
-use regent::store::image;
+use regent_model::config::{ClusterSpec, Driver, PodNetwork};
+use regent_model::event::Events;
+use regent_model::plan::derive::{self, ReferencedFiles};
+use regent_store::image;
 use regent_testing::registry::Options;
 
 use super::Servers;

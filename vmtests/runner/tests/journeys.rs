@@ -178,7 +178,7 @@ pub fn names_are_unique(all: &[Journey]) -> Result {
     )?;
     all.iter().try_for_each(|journey| {
         // Its second lab's twin has the longest name.
-        format!("{}-2-twin", journey.name).parse::<regent::name::ClusterName>()?;
+        format!("{}-2-twin", journey.name).parse::<regent_model::name::ClusterName>()?;
         equal(
             BTreeSet::from_iter(journey.steps.iter().map(|it| it.name)).len(),
             journey.steps.len(),

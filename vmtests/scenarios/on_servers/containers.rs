@@ -95,7 +95,7 @@ pub fn servers_become_a_cluster(servers: &Servers) -> Result {
 pub fn a_container_node_loses_power(servers: &Servers) -> Result {
     servers.store("before")?;
     servers.ssh("m1", LEFT_FROZEN)?;
-    servers.run_confirmed("node cut m1")?;
+    servers.run_confirmed("node power-cut m1")?;
     servers.store("meanwhile")?;
     servers.shell("regent status | grep '^m1 .*off'")?;
     servers.beside_a_container(|| servers.run("node start m1"))?;
@@ -104,7 +104,7 @@ pub fn a_container_node_loses_power(servers: &Servers) -> Result {
 
 pub fn faults_that_would_harm_a_server_are_refused(servers: &Servers) -> Result {
     servers.refuses(
-        &servers.confirmed("node fill-disk m2")?,
+        &servers.confirmed("node disk-full m2")?,
         FAILED,
         &["its server's disk"],
     )?;
@@ -160,7 +160,7 @@ pub fn servers_are_load_balancers(servers: &Servers) -> Result {
     )?;
     servers.run("up")?;
     for balancer in ["lb1", "lb2"] {
-        servers.run_confirmed(&format!("node cut {balancer}"))?;
+        servers.run_confirmed(&format!("node power-cut {balancer}"))?;
         servers.store(balancer)?;
         servers.run(&format!("node start {balancer}"))?;
         servers.run("up")?;

@@ -95,7 +95,7 @@ pub fn a_closed_peer_port_stops_the_migration(servers: &Servers) -> Result {
     servers.on(2, "test ! -e /var/lib/regent-node").map(drop)
 }
 
-/// NO-REGISTRY and ERROR-FLOOD. One message names both servers, and nothing has changed.
+/// One message names both servers, and nothing has changed.
 pub fn an_image_without_a_source_stops_the_migration(servers: &Servers) -> Result {
     const PAUSE: &str = "registry.k8s.io/pause:3.10.1";
     let rename = |from, to| {
@@ -126,7 +126,7 @@ pub fn an_unfinished_migration_is_rolled_back(servers: &Servers) -> Result {
     equal(servers.run(PODS)?, pods)
 }
 
-/// NO-REGISTRY. No request to the API or the application fails, and no pod restarts.
+/// No request to the API or the application fails, and no pod restarts.
 pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
     contains(servers.text()?, "FREE-ADDRESS, tuning: fast}")?;
     servers
@@ -202,7 +202,7 @@ pub fn an_unplugged_standby_draws_no_clients(servers: &Servers) -> Result {
     servers.is_healthy()
 }
 
-/// TUNING-FIXED. All timers change and change back. No request to the API fails, and no pod restarts.
+/// All timers change and change back. No request to the API fails, and no pod restarts.
 pub fn timers_change_in_place_under_load(servers: &Servers) -> Result {
     const COUNT: &str = "cd /etc/kubernetes/manifests
         cat etcd.yaml kube-controller-manager.yaml /var/lib/kubelet/config.yaml |

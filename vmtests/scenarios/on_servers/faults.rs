@@ -29,17 +29,17 @@ pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result 
         pgrep --exact --count kubelet || true";
     let kubelet = || servers.ssh(node, "pgrep --exact kubelet || true");
     let before = kubelet()?;
-    servers.run_confirmed(&format!("node kill {node} --component kubelet"))?;
+    servers.run_confirmed(&format!("node component-kill {node} --component kubelet"))?;
     expect(
         kubelet()? != before,
         format_args!("the end of kubelet {before}"),
     )?;
     for (verb, options) in [
-        ("lose-packets", "--percent 100"),
-        ("lose-packets", "--percent 100 --outbound"),
-        ("partition", ""),
-        ("pause", "--component etcd"),
-        ("stop", "--component kubelet"),
+        ("packet-loss", "--percent 100"),
+        ("outbound-loss", "--percent 100"),
+        ("etcd-partition", ""),
+        ("component-pause", "--component etcd"),
+        ("component-stop", "--component kubelet"),
     ] {
         let line = format!("{BRIEFLY} node {verb} {node} {options}");
         servers.shell(&servers.confirmed(&line)?)?;

@@ -41,7 +41,7 @@ pub fn kubeadm_creates_a_cluster_with_odd_logins(workspace: &Workspace) -> Resul
         })
 }
 
-/// The cases LOGIN-NOISE, FISH and ROOT-KUBECONFIG. The file for a cluster without manual edits mentions none.
+/// The file for a cluster without manual edits mentions none.
 pub fn a_cluster_is_adopted_through_fish_and_noise(servers: &Servers) -> Result {
     adopt(servers, FIRST)?;
     lacks(servers.text()?, "patches").and(lacks(servers.text()?, "static pod"))?;

@@ -34,7 +34,7 @@ pub fn a_stock_vm_becomes_a_worker(servers: &Servers) -> Result {
     )
 }
 
-/// The case NFS-VOLUME. AppArmor confines the pod.
+/// AppArmor confines the pod.
 pub fn a_pod_writes_to_an_nfs_volume(servers: &Servers) -> Result {
     let config = quote(include_str!("../../rack/ganesha.conf"));
     servers.on(NAS, &format!("mkdir -p /var/lib/export; printf %s {config} >/etc/ganesha/ganesha.conf; systemctl restart nfs-ganesha"))?;

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::image::Lock;
+use regent_store::image::Lock;
 
 use crate::harness::prelude::*;
 use crate::harness::process::exits_with;
@@ -20,7 +20,7 @@ const AS_USER: &str = concat!(
 /// The switch's copy of Debian's archive, as seen from behind the jump host.
 const DEBIAN_MIRROR: &str = "REGENT_DEBIAN_MIRRORS=http://203.0.113.1/debian";
 
-/// RUNBOOK-SUDO: their first commands also work on a healthy cluster.
+/// Their first commands also work on a healthy cluster.
 const RUNBOOKS: [&str; 3] = [
     include_str!("../../../docs/runbooks/dead-node.md"),
     include_str!("../../../docs/runbooks/expired-certificates.md"),

@@ -58,7 +58,6 @@ fn hide_variable_from_kubeadm(flag: &mut Value) {
 
 impl KubeadmSettings {
     /// Whether these stored settings are what the plan asks for.
-    #[doc(hidden)]
     pub fn fits(&self, plan: &Plan) -> bool {
         let planned = Self::of(plan).ok();
         planned.is_none_or(|planned| planned.with_owners(self, plan) == *self)

@@ -76,7 +76,7 @@ impl Server {
     }
 }
 
-/// DEBUG-DUMP. After a year without `up` the server's certificate has expired too.
+/// After a year without `up` the server's certificate has expired too.
 #[tokio::test]
 async fn an_expired_admin_kubeconfig_is_reported_with_its_date() {
     for server_until in [None, EXPIRED] {

@@ -17,7 +17,6 @@ const STARTUP: SignedDuration = SignedDuration::from_mins(5);
 
 /// A disruption budget that stops the drain of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct BlockedDrain {
     /// The budget, as `namespace/name`.
     pub budget: String,

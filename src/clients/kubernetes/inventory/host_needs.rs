@@ -16,7 +16,6 @@ use crate::kubernetes::{Kubernetes, KubernetesError, LabelsAndTaints};
 
 /// Something on a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum HostNeed {
     /// A program, with its package in each operating system family.
     Program {
@@ -92,7 +91,6 @@ const INSTALLED: [&str; 12] = [
 
 /// A need, and the objects that have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Needed {
     pub need: HostNeed,
     by: BTreeSet<String>,
@@ -285,7 +283,6 @@ pub fn volume_needs(volumes: &[Value]) -> Vec<String> {
 
 impl Kubernetes {
     /// Reads the objects whose pods may come to a new node.
-    #[doc(hidden)]
     pub async fn workloads(&self) -> Result<Workloads, KubernetesError> {
         let (inventory, daemon_sets, drivers) = futures::try_join!(
             self.inventory(),
@@ -300,7 +297,6 @@ impl Kubernetes {
     }
 
     /// Lists all DaemonSets.
-    #[doc(hidden)]
     pub async fn daemon_set_objects<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<Vec<T>, KubernetesError> {
@@ -309,7 +305,6 @@ impl Kubernetes {
     }
 
     /// Lists the Nodes with all their fields.
-    #[doc(hidden)]
     pub async fn node_objects(&self) -> Result<Vec<Value>, KubernetesError> {
         self.list_all("/api/v1/nodes", "list the nodes").await
     }

@@ -17,7 +17,6 @@ const GIVEN_UP: &str = "regent/given-up";
 
 /// A place on a node's disk that can hold user data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LocalData {
     pub kind: DataKind,
     /// Where the files would be. A CSI driver does not tell.
@@ -27,7 +26,6 @@ pub struct LocalData {
 
 /// The objects that refer to the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum DataKind {
     /// A `hostPath` volume of these pods and workloads, such as `Pod shop/db-0`.
     HostPath(Vec<String>),
@@ -72,7 +70,7 @@ impl Inventory {
             users.push(user.clone());
             *highest = confidence.max(*highest);
         };
-        for pod in pods.iter().filter(|pod| is_users(pod)) {
+        for pod in pods.iter().filter(|pod| holds_user_data(pod)) {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             let of_daemon_set = owners.any(|owner| owner.kind == "DaemonSet");
             let user = format!("Pod {}", qualified(&pod.metadata));
@@ -181,7 +179,7 @@ fn is_given_up(meta: &ObjectMeta) -> bool {
 }
 
 /// Whether a pod's data matters: it is neither kubeadm's nor the verifier's, and is not given up.
-fn is_users(pod: &Pod) -> bool {
+fn holds_user_data(pod: &Pod) -> bool {
     let meta = &pod.metadata;
     let tier = meta.labels.as_ref().and_then(|labels| labels.get("tier"));
     let of_kubeadm = is_static(pod) && tier.is_some_and(|tier| tier == "control-plane");
@@ -189,7 +187,7 @@ fn is_users(pod: &Pod) -> bool {
 }
 
 fn is_own_static_pod(pod: &Pod) -> bool {
-    is_static(pod) && is_users(pod)
+    is_static(pod) && holds_user_data(pod)
 }
 
 #[cfg(test)]

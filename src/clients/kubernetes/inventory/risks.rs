@@ -20,7 +20,6 @@ use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// An object that the loss or the drain of one node affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Risk {
     pub kind: RiskKind,
     /// The object, such as `Deployment shop/web`.
@@ -35,7 +34,6 @@ pub struct Risk {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum RiskKind {
     /// A fail-closed webhook has this many Ready backends, all on the node.
     Webhook { backends: usize },
@@ -79,7 +77,6 @@ impl Webhooks {
 
 impl Kubernetes {
     /// Reads the cluster's workloads, and returns their risks.
-    #[doc(hidden)]
     pub async fn risks(&self, now: Timestamp) -> Result<Vec<Risk>, KubernetesError> {
         let backends = async |kind: &str| {
             let resource = kind.to_ascii_lowercase();

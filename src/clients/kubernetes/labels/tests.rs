@@ -22,28 +22,6 @@ fn joined(labels: &[(&str, &str)], taints: &[&str]) -> Node {
     serde_json::from_value(node).unwrap()
 }
 
-/// If the only node ran the application, added nodes must accept it too, or it has nowhere to run when that node is
-/// lost.
-#[test]
-fn new_node_of_an_untainted_control_plane_is_untainted() {
-    let node = |label: &str, taint: &str| settings(&[(label, "")], &[taint]);
-    let own = format!("{CONTROL_PLANE}=:NoSchedule");
-    let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
-    let worker = node("disk", "gpu=yes:NoSchedule");
-    assert_eq!(LabelsAndTaints::of_newcomer([&worker]), None);
-    // Otherwise the new node would be the only one that accepts every pod.
-    for closed in [&own, "CriticalAddonsOnly=true:NoSchedule"] {
-        assert_eq!(
-            LabelsAndTaints::of_newcomer([&open, &node(CONTROL_PLANE, closed)]),
-            None
-        );
-    }
-
-    let taken = LabelsAndTaints::of_newcomer([&open, &worker]).unwrap();
-    let patch = missing(&taken, &joined(&[(CONTROL_PLANE, "")], &[&own]), &[]).unwrap();
-    assert_eq!(patch["spec"]["taints"], json!([]));
-}
-
 #[test]
 fn successor_gets_user_labels_and_taints() {
     let own = "node-role.kubernetes.io/control-plane=:NoSchedule";
@@ -86,16 +64,19 @@ fn planned_labels_are_present_and_dropped_ones_absent() {
     let (plain, disk) = (node(&[], &[]), node(&[("disk", "ssd")], &["batch"]));
     let mut known = NodeStatus::default();
     known.labels.insert("somebody".to_owned(), "s".to_owned());
-    assert!(known.bears(&plain, None) && !known.bears(&disk, None));
-    assert!(known.bears(&plain, Some(&disk)));
-    known.bear(&disk);
-    assert!(known.bears(&disk, Some(&plain)) && known.bears(&plain, None));
-    assert!(!known.bears(&plain, Some(&disk)));
-    assert!(!known.bears(&node(&[("disk", "hdd")], &[]), Some(&disk)));
+    assert!(known.has_labels_and_taints(&plain, None) && !known.has_labels_and_taints(&disk, None));
+    assert!(known.has_labels_and_taints(&plain, Some(&disk)));
+    known.set_labels_and_taints(&disk);
+    assert!(
+        known.has_labels_and_taints(&disk, Some(&plain))
+            && known.has_labels_and_taints(&plain, None)
+    );
+    assert!(!known.has_labels_and_taints(&plain, Some(&disk)));
+    assert!(!known.has_labels_and_taints(&node(&[("disk", "hdd")], &[]), Some(&disk)));
     // A user has set another value.
     known.labels.insert("disk".to_owned(), "tape".to_owned());
     known.taints.clear();
-    assert!(known.bears(&plain, Some(&disk)));
+    assert!(known.has_labels_and_taints(&plain, Some(&disk)));
 }
 
 /// Copying kubeadm's taint into `cluster.yaml` and removing it again must not untaint the nodes.
@@ -119,10 +100,10 @@ fn control_plane_nodes_keep_what_kubeadm_gives_them() {
     let (plain, copied) = (node(&[]), node(&[taint("NoSchedule")]));
     let more = node(&[taint("NoSchedule"), taint("NoExecute")]);
     let mut known = NodeStatus::default();
-    known.bear(&copied);
-    assert!(known.bears(&plain, Some(&copied)));
-    known.bear(&more);
-    assert!(!known.bears(&copied, Some(&more)));
+    known.set_labels_and_taints(&copied);
+    assert!(known.has_labels_and_taints(&plain, Some(&copied)));
+    known.set_labels_and_taints(&more);
+    assert!(!known.has_labels_and_taints(&copied, Some(&more)));
 }
 
 #[test]

@@ -21,7 +21,6 @@ impl InNodeFault for Jump {
     fn about(&self) -> About {
         let ahead = About {
             name: "clock-ahead",
-            alias: Some("jump-clock"),
             help: "Set the clock forward (virtual machines and host nodes)",
             parameter: Some(Parameter::Offset),
             effect: Effect::Degraded,
@@ -31,7 +30,6 @@ impl InNodeFault for Jump {
             Self::ClockAhead(_) => ahead,
             Self::ClockBehind(_) => About {
                 name: "clock-behind",
-                alias: None,
                 help: "Set the clock back (virtual machines and host nodes)",
                 ..ahead
             },

@@ -16,7 +16,6 @@ impl InNodeFault for ComponentKill {
     fn about(&self) -> About {
         About {
             name: "component-kill",
-            alias: None,
             help: "Send SIGKILL to a component; the kubelet or systemd restarts it",
             parameter: Some(Parameter::Component),
             effect: Effect::Momentary,
@@ -59,7 +58,6 @@ impl InNodeFault for ComponentPause {
     fn about(&self) -> About {
         About {
             name: "component-pause",
-            alias: None,
             help: "Send SIGSTOP to a component; its connections stay open",
             parameter: Some(Parameter::Component),
             effect: Effect::Degraded,
@@ -112,7 +110,6 @@ impl InNodeFault for ComponentStop {
     fn about(&self) -> About {
         About {
             name: "component-stop",
-            alias: None,
             help: "Stop the systemd service of kubelet, containerd or haproxy",
             parameter: Some(Parameter::Component),
             effect: Effect::Degraded,

@@ -18,7 +18,6 @@ impl InNodeFault for DiskFull {
     fn about(&self) -> About {
         About {
             name: "disk-full",
-            alias: Some("fill-disk"),
             help: "Fill the disk to its last block (virtual machines and host nodes)",
             parameter: None,
             effect: Effect::Degraded,

@@ -20,7 +20,6 @@ impl InNodeFault for DiskReadOnly {
     fn about(&self) -> About {
         About {
             name: "disk-read-only",
-            alias: Some("write-protect"),
             help: "Make etcd's data directory read-only",
             parameter: None,
             effect: Effect::Degraded,

@@ -19,7 +19,6 @@ impl InNodeFault for EtcdPartition {
     fn about(&self) -> About {
         About {
             name: "etcd-partition",
-            alias: Some("partition"),
             help: "Isolate the etcd member from its peers; clients still reach the API server",
             parameter: None,
             effect: Effect::Degraded,

@@ -20,7 +20,6 @@ impl InNodeFault for MemoryPressure {
     fn about(&self) -> About {
         About {
             name: "memory-pressure",
-            alias: Some("fill-memory"),
             help: "Use up all memory but 64 MiB (not on servers)",
             parameter: None,
             effect: Effect::Degraded,

@@ -20,7 +20,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::PowerCut => OutsideFault {
             about: About {
                 name: "power-cut",
-                alias: Some("cut"),
                 help: "Cut the power: the node stops at once, and its peers get no FIN or RST",
                 parameter: None,
                 effect: Effect::Off,
@@ -32,7 +31,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::Kill => OutsideFault {
             about: About {
                 name: "kill",
-                alias: None,
                 help: "Kill the node; a container's peers see their connections close",
                 parameter: None,
                 effect: Effect::Off,
@@ -44,7 +42,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::Stop => OutsideFault {
             about: About {
                 name: "stop",
-                alias: None,
                 help: "Shut the node down cleanly",
                 parameter: None,
                 effect: Effect::Off,
@@ -56,7 +53,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::Pause => OutsideFault {
             about: About {
                 name: "pause",
-                alias: None,
                 help: "Freeze the node; it keeps its memory",
                 parameter: None,
                 effect: Effect::Paused,
@@ -68,7 +64,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::LinkDown => OutsideFault {
             about: About {
                 name: "link-down",
-                alias: Some("unplug"),
                 help: "Take the network link down; the node keeps running",
                 parameter: None,
                 effect: Effect::Unreachable,
@@ -80,7 +75,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::Reset => OutsideFault {
             about: About {
                 name: "reset",
-                alias: None,
                 help: "Reboot the node without a shutdown (not in container labs)",
                 parameter: None,
                 effect: Effect::Momentary,
@@ -92,7 +86,6 @@ pub(super) fn definition(fault: Fault) -> OutsideFault {
         Fault::SlowDisk => OutsideFault {
             about: About {
                 name: "slow-disk",
-                alias: None,
                 help: "Limit the disk to ten requests per second (virtual machines)",
                 parameter: None,
                 effect: Effect::Degraded,

@@ -22,7 +22,6 @@ impl InNodeFault for PacketDelay {
     fn about(&self) -> About {
         About {
             name: "packet-delay",
-            alias: Some("delay-packets"),
             help: "Delay outgoing packets (the kernel needs netem)",
             parameter: Some(Parameter::Delay),
             effect: Effect::Degraded,

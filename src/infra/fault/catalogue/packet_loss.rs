@@ -19,7 +19,6 @@ impl InNodeFault for Loss {
     fn about(&self) -> About {
         let inbound = About {
             name: "packet-loss",
-            alias: Some("lose-packets"),
             help: "Drop a percentage of incoming packets",
             parameter: Some(Parameter::Percent),
             effect: Effect::Degraded,
@@ -29,7 +28,6 @@ impl InNodeFault for Loss {
             Self::PacketLoss(_) => inbound,
             Self::OutboundLoss(_) => About {
                 name: "outbound-loss",
-                alias: None,
                 help: "Drop a percentage of outgoing packets",
                 ..inbound
             },

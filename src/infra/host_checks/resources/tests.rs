@@ -3,7 +3,7 @@ use regent_testing::skipped;
 use super::*;
 use crate::host_checks::State;
 
-/// STATE-ON-OVERLAY. The check reports a directory that cannot hold an overlay, and leaves nothing behind.
+/// The check reports a directory that cannot hold an overlay, and leaves nothing behind.
 #[test]
 fn a_state_directory_on_an_overlay_is_refused() {
     if skipped::without_root() {

@@ -42,7 +42,9 @@ struct Entry {
 impl Entry {
     /// Derives the entries from the lab's admin kubeconfig. Returns `None` until that exists.
     fn of(paths: &LabPaths, port: u16) -> Option<Self> {
-        let admin: Value = yaml::from_str(&kubernetes::whole(&paths.kubeconfig()).ok()?).ok()?;
+        let admin: Value =
+            yaml::from_str(&kubernetes::read_complete_kubeconfig(&paths.kubeconfig()).ok()?)
+                .ok()?;
         let (cluster, user) = (&admin["clusters"][0]["cluster"], &admin["users"][0]["user"]);
         Some(Self {
             name: name(paths),

@@ -10,7 +10,6 @@ pub(super) const API_PORT_KEY: &str = "kubeconfig.port";
 
 /// Why the host cannot be connected to a lab.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AccessError {
     /// A host port is in use, or the host lacks the address.
     #[error("cannot listen on {address} for `{key}`")]
@@ -54,7 +53,6 @@ pub enum AccessError {
 
 impl AccessError {
     /// What the user can do about it.
-    #[doc(hidden)]
     pub fn remedy(&self) -> String {
         const OTHER_FILE: &str =
             "or set KUBECONFIG to another file, or remove `kubeconfig` from cluster.yaml";

@@ -123,7 +123,7 @@ impl KubeconfigFile {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 taken => return taken.map_err(self.failed()),
             }
-            if !wait.again_blocking() {
+            if !wait.pause_for_retry_blocking() {
                 return Err(AccessError::Locked(self.lock_path()));
             }
         }

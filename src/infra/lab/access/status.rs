@@ -13,7 +13,6 @@ use crate::lab::Lab;
 
 /// The ways from the host into a lab.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct AccessStatus {
     /// The kubeconfig context, if the lab has one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -25,7 +24,6 @@ pub struct AccessStatus {
 
 /// A lab's kubeconfig context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct ContextStatus {
     /// `regent-NAME`.
     pub name: String,
@@ -39,7 +37,6 @@ pub struct ContextStatus {
 
 /// A host port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct PortStatus {
     /// The host's address and port.
     pub address: SocketAddr,
@@ -56,7 +53,6 @@ impl AccessStatus {
     }
 
     /// Observes the relays of a lab that runs this plan.
-    #[doc(hidden)]
     pub fn of(lab: &Lab, plan: &Plan) -> Self {
         let services = lab.services();
         let listens = |address| {

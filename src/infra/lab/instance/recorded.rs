@@ -24,13 +24,11 @@ impl Lab {
 
     /// Reads from the record without copying it. It holds up to three plans, so work for one node should use this.
     /// `read` must not use the lab's record in another way.
-    #[doc(hidden)]
     pub fn with_record<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
         read(&self.recorded())
     }
 
     /// Records the node image, before the first node is created.
-    #[doc(hidden)]
     pub fn record_initial_image(
         &self,
         image: &NodeImage,
@@ -44,14 +42,12 @@ impl Lab {
     }
 
     /// Records that the node image has gained parts.
-    #[doc(hidden)]
     pub fn record_image(&self, image: NodeImage) -> Result<(), LabError> {
         self.change(|record| record.image = Some(image))
     }
 
     /// Records the cluster's new Kubernetes version and its image. Existing nodes keep their image until they are
     /// recreated.
-    #[doc(hidden)]
     pub fn record_upgrade(
         &self,
         version: KubernetesVersion,
@@ -69,7 +65,6 @@ impl Lab {
     }
 
     /// Records that the cluster has reached an intermediate plan.
-    #[doc(hidden)]
     pub fn record_applied_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| record.plan = Some(plan.clone()))?;
         self.delete_saved_keys()
@@ -83,7 +78,6 @@ impl Lab {
     }
 
     /// Records this plan, which the cluster has reached first, as the rollback target of the running operation.
-    #[doc(hidden)]
     pub fn record_initial_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             if let Some(operation) = &mut record.operation {
@@ -93,7 +87,6 @@ impl Lab {
     }
 
     /// Records that the cluster matches this plan, and that the operation has finished.
-    #[doc(hidden)]
     pub fn record_final_plan(&self, plan: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             record.plan = Some(plan.clone());
@@ -113,7 +106,6 @@ impl Lab {
     /// Adds the addresses of `wanted` to the forwarded ones, before a child command may apply that plan: the waiting
     /// parent keeps the network that it opened the lab with. Returns whether the lab must be opened
     /// [again](Self::again).
-    #[doc(hidden)]
     pub fn record_reachable(&self, wanted: &Plan) -> Result<bool, LabError> {
         let known = self.record().connection.reachable;
         let mut all: BTreeSet<_> = known.iter().copied().collect();
@@ -128,7 +120,6 @@ impl Lab {
 
     /// Forgets the permanently lost servers of these nodes, so that regent no longer contacts them. Nodes in `wanted`
     /// are recreated elsewhere; the others still have to leave the cluster.
-    #[doc(hidden)]
     pub fn forget_servers(&self, gone: &BTreeSet<NodeName>, wanted: &Plan) -> Result<(), LabError> {
         self.change(|record| {
             for plan in record.plans_mut() {
@@ -148,7 +139,6 @@ impl Lab {
     }
 
     /// Records a fault that is about to be injected, so that it is known even if this process is killed in the middle.
-    #[doc(hidden)]
     pub fn record_fault(&self, fault: ActiveFault) -> Result<(), LabError> {
         self.change(|record| {
             let same = |known: &ActiveFault| known.node == fault.node && known.fault == fault.fault;
@@ -158,7 +148,6 @@ impl Lab {
     }
 
     /// Records that one fault of a node was reverted, or all of them for `None`. Returns whether any was recorded.
-    #[doc(hidden)]
     pub fn forget_fault(&self, node: &NodeName, fault: Option<&str>) -> Result<bool, LabError> {
         let reverted = |known: &ActiveFault| {
             known.node == *node && fault.is_none_or(|fault| known.fault == fault)
@@ -172,40 +161,39 @@ impl Lab {
 
     /// Records the labels and taints for the next Node of this name, such as those of a Node about to be deleted. An
     /// existing entry wins.
-    #[doc(hidden)]
     pub fn record_settings(
         &self,
         node: &NodeName,
         settings: LabelsAndTaints,
     ) -> Result<(), LabError> {
         self.change(|record| {
-            record.to_bear.entry(node.clone()).or_insert(settings);
+            record
+                .labels_and_taints
+                .entry(node.clone())
+                .or_insert(settings);
         })
     }
 
     /// Records the settings for the next Node of a name, replacing any earlier entry.
-    #[doc(hidden)]
     pub fn replace_settings(
         &self,
         node: &NodeName,
         settings: LabelsAndTaints,
     ) -> Result<(), LabError> {
-        self.change(|record| drop(record.to_bear.insert(node.clone(), settings)))
+        self.change(|record| drop(record.labels_and_taints.insert(node.clone(), settings)))
     }
 
     /// Changes the settings that wait for several Nodes, in one write.
-    #[doc(hidden)]
     pub fn change_settings(
         &self,
         change: impl FnOnce(&mut BTreeMap<NodeName, LabelsAndTaints>),
     ) -> Result<(), LabError> {
-        self.change(|record| change(&mut record.to_bear))
+        self.change(|record| change(&mut record.labels_and_taints))
     }
 
     /// Forgets the recorded labels and taints: the new Node has them, or no Node will come.
-    #[doc(hidden)]
     pub fn forget_settings(&self, node: &NodeName) -> Result<(), LabError> {
-        self.change(|record| drop(record.to_bear.remove(node)))
+        self.change(|record| drop(record.labels_and_taints.remove(node)))
     }
 
     fn recorded(&self) -> MutexGuard<'_, Record> {

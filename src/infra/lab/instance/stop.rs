@@ -18,7 +18,6 @@ use crate::lab::{LabError, LabPaths, Record, down, holder, snapshot};
 impl Lab {
     /// Lets `shut_down` power off the nodes, then ends the lab's processes and restores the host's settings. Returns
     /// whether anything ran. Idempotent.
-    #[doc(hidden)]
     pub fn stop<E: From<LabError>>(
         paths: &LabPaths,
         events: &Events,
@@ -53,7 +52,6 @@ impl Lab {
     }
 
     /// Like [`enter`](Self::enter), with the plan that `choose` takes from the record while the lab is locked.
-    #[doc(hidden)]
     pub fn enter_again<E: From<LabError>>(
         paths: &LabPaths,
         events: &Events,
@@ -65,7 +63,6 @@ impl Lab {
     }
 
     /// Whether `stop` has begun since the lab was last entered.
-    #[doc(hidden)]
     pub fn is_marked_stopped(paths: &LabPaths) -> bool {
         paths.stopped().exists()
     }
@@ -79,7 +76,6 @@ pub(super) fn unmark(paths: &LabPaths) -> Result<(), LabError> {
 
 /// Whether a lab's nodes run, as far as this host can tell without contacting anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Presence {
     Running,
     /// `stop` is running, or was interrupted.
@@ -91,7 +87,6 @@ pub enum Presence {
 }
 
 impl Presence {
-    #[doc(hidden)]
     pub fn of(paths: &LabPaths, record: &Record) -> Self {
         let connection = &record.connection;
         let is_marked = Lab::is_marked_stopped(paths);

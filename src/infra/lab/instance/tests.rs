@@ -49,7 +49,7 @@ fn a_lab_that_is_lent_has_one_record() {
     let plan = planned(|_| {});
     kept(&paths, &plan);
     let lab = Lab::hold(&paths).unwrap().unwrap();
-    let command = lab.again().unwrap().unwrap();
+    let command = lab.reload().unwrap().unwrap();
     let m1: NodeName = "m1".parse().unwrap();
     lab.record_fault(ActiveFault::now(
         m1.clone(),
@@ -72,7 +72,6 @@ fn a_lab_that_is_lent_has_one_record() {
     Lab::hold(&paths).unwrap().unwrap();
 }
 
-/// SECRETS.
 #[test]
 fn a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     let (_scratch, paths) = scratch();
@@ -88,7 +87,7 @@ fn a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     assert_contains(&message, paths.secrets().as_str());
 }
 
-/// SECRETS. The nodes may be on a remote host, with no trace in the lab's directory.
+/// The nodes may be on a remote host, with no trace in the lab's directory.
 #[test]
 fn what_is_lost_is_missed_without_a_node_in_sight() {
     let (_scratch, paths) = scratch();
@@ -112,7 +111,7 @@ fn what_is_lost_is_missed_without_a_node_in_sight() {
     assert_eq!(missing(Some(&record), Some(&secrets)), None);
 }
 
-/// SECRETS. Secrets copied before w2 was added lack its key. A new key would lock regent out of w2.
+/// Secrets copied before w2 was added lack its key. A new key would lock regent out of w2.
 #[test]
 fn an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
     let (_scratch, paths) = scratch();
@@ -159,7 +158,7 @@ fn new_nodes_are_forwarded_before_a_child_command_starts() {
         .unwrap();
     assert!(!is_new(&plan));
     assert!(is_new(&wanted));
-    let again = lab.again().unwrap().unwrap().record();
+    let again = lab.reload().unwrap().unwrap().record();
     let both = remote::reachable([&plan, &wanted]);
     assert_eq!(again.connection.reachable, both);
     assert!(!is_new(&wanted));
@@ -235,7 +234,6 @@ fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
     assert_eq!(roots, ["/store/old", "/store/new"]);
 }
 
-/// SECOND-UP.
 #[test]
 fn only_the_lock_s_holder_changes_a_lab() {
     let (_scratch, paths) = scratch();

@@ -10,7 +10,7 @@ use crate::lab::{LabError, LabPaths, Record};
 
 impl Record {
     /// The servers whose SSH connection settings differ in `plan`, each as `[recorded, planned]`.
-    pub fn other_ways<'a>(
+    pub fn changed_ssh_settings<'a>(
         &'a self,
         plan: &'a Plan,
     ) -> impl Iterator<Item = [&'a MachineAddress; 2]> {
@@ -65,7 +65,6 @@ impl Lab {
     }
 
     /// Records the conversion that `up` begins, or that none is left.
-    #[doc(hidden)]
     pub fn converts(
         paths: &LabPaths,
         conversion: Option<crate::lab::Conversion>,
@@ -77,7 +76,7 @@ impl Lab {
         if let Some(mut record) = Record::read(paths)? {
             let ended = std::mem::replace(&mut record.converting, conversion);
             if let Some(ended) = ended.filter(|it| record.node(&it.from).is_none()) {
-                record.to_bear.remove(&ended.from);
+                record.labels_and_taints.remove(&ended.from);
             }
             record.write(paths)?;
         }
@@ -105,10 +104,13 @@ mod tests {
         let mut record = recorded(Some(&old), Some(&old));
         record.operation.as_mut().unwrap().before = Some(old.clone());
         record.connection.machines = machines(None, &old).0;
-        assert_eq!(record.other_ways(&new).count(), 1);
-        assert_eq!(record.other_ways(&at("192.0.2.12:2222")).count(), 0);
+        assert_eq!(record.changed_ssh_settings(&new).count(), 1);
+        assert_eq!(
+            record.changed_ssh_settings(&at("192.0.2.12:2222")).count(),
+            0
+        );
         record.take_ways(&new);
-        assert_eq!(record.other_ways(&new).count(), 0);
+        assert_eq!(record.changed_ssh_settings(&new).count(), 0);
         assert_eq!(
             [record.plan.as_ref(), record.target(), record.before()],
             [Some(&new); 3]

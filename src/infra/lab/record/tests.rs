@@ -48,7 +48,7 @@ fn a_record_round_trips_and_has_a_unique_identifier() {
     assert_ne!(self::record(&paths).id, record.id);
 }
 
-/// SECRETS. A record that is truncated, has an unsupported format, or is the only missing file never counts as a missing
+/// A record that is truncated, has an unsupported format, or is the only missing file never counts as a missing
 /// lab.
 #[test]
 fn a_damaged_record_is_an_error_and_nothing_is_written() {

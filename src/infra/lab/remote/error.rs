@@ -5,7 +5,6 @@ use std::time::Duration;
 
 /// Why an operation on another host failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RemoteError {
     /// `ssh` could not be started.
     #[error("cannot run `{program}`")]

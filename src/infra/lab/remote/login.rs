@@ -212,7 +212,7 @@ impl Login {
         // The empty line separates an error of `sudo` from a profile's unfinished line.
         words.push(for_login_shell(&format!(
             "echo >&2; {}",
-            self.only_there(script)
+            self.guard_by_address(script)
         )));
         words
     }
@@ -265,7 +265,7 @@ impl Login {
 
     /// Guards a command so that it fails on a server without the expected address. Otherwise a mistyped or reassigned
     /// host name would make a node seem gone, and regent would change the wrong server.
-    pub(crate) fn only_there(&self, command: &str) -> String {
+    pub(crate) fn guard_by_address(&self, command: &str) -> String {
         let Some(address) = self.has else {
             return command.to_owned();
         };

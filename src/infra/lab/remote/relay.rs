@@ -72,7 +72,7 @@ impl RelayThread {
         let thread = std::thread::Builder::new().name("regent-relay".to_owned());
         let thread = Some(thread.spawn(move || {
             // The caller may be in another relay's namespace, which this thread must not keep alive.
-            let _ = network::leave();
+            let _ = network::leave_namespace();
             runtime.block_on(stopped);
         })?);
         Ok(Self { stop, thread })
@@ -233,7 +233,7 @@ mod tests {
                 assert_ne!(there, home);
                 assert_eq!(network::outside(place).unwrap(), home);
                 assert_eq!(place().unwrap(), there);
-                network::leave().unwrap();
+                network::leave_namespace().unwrap();
                 assert_eq!(place().unwrap(), home);
             });
         });

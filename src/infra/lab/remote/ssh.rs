@@ -66,7 +66,8 @@ impl Ssh {
             .name("regent-ssh".to_owned())
             .spawn(move || {
                 // The caller may be in a lab's namespace, which has no route to the host.
-                let left = network::leave().map_err(RemoteError::relay("leaving a lab's network"));
+                let left = network::leave_namespace()
+                    .map_err(RemoteError::relay("leaving a lab's network"));
                 match left.and_then(|()| worker.log_in()) {
                     Ok(shell) => {
                         let _ = ready.send(Ok(()));
@@ -309,7 +310,7 @@ mod tests {
         let pid = loop {
             match ssh.run("asking", "echo $$") {
                 Ok(pid) => break pid.trim().parse().unwrap(),
-                Err(error) => assert!(wait.again_blocking(), "{error}"),
+                Err(error) => assert!(wait.pause_for_retry_blocking(), "{error}"),
             }
         };
         let process = ProcessId::of(pid).unwrap();

@@ -60,7 +60,7 @@ pub(crate) fn run_in(
 ) -> io::Result<()> {
     let enter = |namespace: Option<&Utf8Path>| match namespace {
         Some(path) => network::enter(&File::open(path)?),
-        None => network::leave(),
+        None => network::leave_namespace(),
     };
     // Each connection takes two descriptors, and the usual soft limit is 1024.
     let maximum = getrlimit(Resource::Nofile).maximum;

@@ -65,7 +65,7 @@ fn a_copy_is_kept_while_the_lab_is_locked() {
     fs::create_dir_all(&copied).unwrap();
     let held = lock(&lab).unwrap();
     for refused in [
-        Snapshot::put_back(&lab, &name, &Events::none()),
+        Snapshot::restore_directory(&lab, &name, &Events::none()),
         Snapshot::remove(&lab, &name),
     ] {
         assert!(matches!(refused, Err(LabError::Busy { .. })), "{refused:?}");
@@ -129,7 +129,7 @@ fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
     record.image = Some(image("/store/gone"));
     let snapshot = LabPaths::new(&Snapshot::path(&lab, &name), lab.cluster());
     record.write(&snapshot).unwrap();
-    let refused = Snapshot::put_back(&lab, &name, &Events::none());
+    let refused = Snapshot::restore_directory(&lab, &name, &Events::none());
     assert!(matches!(refused, Err(LabError::SnapshotImage(_))));
     assert!(lab.root().exists());
 }
@@ -140,7 +140,7 @@ fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
     let scratch = TempDir::new();
     let (lab, name, _) = kept(&scratch);
     crate::lab::fixture::kept(&lab, &planned(|_| {}));
-    let refused = Snapshot::put_back(&lab, &name, &Events::none());
+    let refused = Snapshot::restore_directory(&lab, &name, &Events::none());
     let elsewhere = matches!(refused, Err(LabError::SnapshotElsewhere(_)));
     assert!(elsewhere, "{refused:?}");
     assert!(lab.record().exists() && !partial(&lab).exists());

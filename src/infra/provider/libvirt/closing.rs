@@ -91,7 +91,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Instant;
 
-    /// EXIT-HANG. Drops connections while other threads suspend and resume domains.
+    /// Drops connections while other threads suspend and resume domains.
     #[test]
     fn dropping_a_connection_never_waits() {
         events::start().unwrap();

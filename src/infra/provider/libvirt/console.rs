@@ -23,7 +23,7 @@ pub(super) fn end(log: &Utf8Path) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the last lines of console output, without escape codes.
-pub(super) fn legible(output: &[u8]) -> String {
+pub(super) fn plain_tail(output: &[u8]) -> String {
     let text = plain(&String::from_utf8_lossy(output));
     let lines: Vec<_> = text
         .lines()
@@ -51,7 +51,7 @@ mod tests {
         }
         text.push_str("\u{1b}cKernel panic \u{1b}[");
         std::fs::write(&log, text).unwrap();
-        let tail = legible(&end(&log).unwrap());
+        let tail = plain_tail(&end(&log).unwrap());
         let lines: Vec<_> = tail.lines().collect();
         assert_eq!(lines.len(), LINES);
         assert_eq!(lines[0], "[  OK  ] line 16");

@@ -30,7 +30,7 @@ pub(super) fn start() -> Result<(), Error> {
                 .name("libvirt-events".to_owned())
                 .spawn(|| {
                     // The thread outlives every lab, and must not keep a lab's network namespace alive.
-                    let _ = crate::host::network::leave();
+                    let _ = crate::host::network::leave_namespace();
                     loop {
                         // An iteration that fails has handled nothing; the next one starts afresh.
                         let _ = virt::event::event_run_default_impl();

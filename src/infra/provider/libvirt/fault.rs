@@ -23,7 +23,7 @@ impl Hypervisor {
         match fault {
             // A power cut returns at once, and libvirt notices it by itself. The others do not change the state.
             Fault::PowerCut | Fault::LinkDown | Fault::Reset | Fault::SlowDisk => {}
-            Fault::Kill => self.bury(node).await?,
+            Fault::Kill => self.await_domain_off(node).await?,
             Fault::Stop => {
                 self.settle(node, DomainState::Off, SHUTDOWN_TIMEOUT)
                     .await?;
@@ -39,7 +39,7 @@ impl Hypervisor {
     /// Waits until libvirt has noticed that a dead node is off, because it refuses to start the node before that.
     /// Destroys the domain if libvirt does not notice. About once in several hundred power cuts, it reports a
     /// container as running minutes after its processes are gone.
-    pub(super) async fn bury(&self, node: &NodeName) -> Result<()> {
+    pub(super) async fn await_domain_off(&self, node: &NodeName) -> Result<()> {
         let unnoticed = self.on_node(node, |inner, node| {
             let domain = inner.domain(node);
             let state = inner.state(&domain)?;
@@ -69,7 +69,7 @@ impl Hypervisor {
             if last == wanted {
                 return Ok(());
             }
-            if !wait.again().await {
+            if !wait.pause_for_retry().await {
                 return Err(ProviderError::Deadline {
                     node: node.clone(),
                     wanted,

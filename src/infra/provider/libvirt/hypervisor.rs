@@ -89,7 +89,7 @@ impl Provider for Hypervisor {
 
     fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool> {
         async move {
-            self.bury(&node.name).await?;
+            self.await_domain_off(&node.name).await?;
             let (node, media) = (node.clone(), media.clone());
             self.bounded(CREATE_TIMEOUT, "creating a node", move |inner| {
                 inner.ensure(&node, &media)
@@ -173,7 +173,7 @@ impl Provider for Hypervisor {
                 // A reboot of the host has stopped the network.
                 self.ensure_network().await?;
             }
-            self.bury(node).await?;
+            self.await_domain_off(node).await?;
             self.on_node(node, Inner::heal).await
         }
         .boxed()
@@ -210,7 +210,7 @@ impl Provider for Hypervisor {
         let text = self.on_node(node, |inner, node| {
             let domain = inner.domain(node);
             let output = inner.driver.console(&inner.guest(node, &domain));
-            Ok(output.map(|output| console::legible(&output)))
+            Ok(output.map(|output| console::plain_tail(&output)))
         });
         async { text.await.ok()?.filter(|text| !text.is_empty()) }.boxed()
     }
@@ -288,7 +288,6 @@ async fn within<T: Send + 'static>(
 mod tests {
     use super::*;
 
-    /// EXIT-HANG.
     #[tokio::test]
     async fn a_call_that_hangs_is_left_behind() {
         let hanging = || {

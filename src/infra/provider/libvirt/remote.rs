@@ -86,7 +86,7 @@ impl Driver for RemoteQemu {
 
     /// Reads libvirt's PID file, and checks that the process is still this domain's QEMU.
     fn find(&self, _: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
-        let script = script_file!("../../scripts/find-qemu.sh").with([domain]);
+        let script = script_file!("../../scripts/find-qemu.sh").with_arguments([domain]);
         let output = self.host.run("finding a VM's process", &script)?;
         Ok(process(&output, domain))
     }
@@ -94,7 +94,7 @@ impl Driver for RemoteQemu {
     fn kill(&self, node: &NodeName, _: &str, process: ProcessId) -> Result<()> {
         let ProcessId { pid, started } = process;
         let arguments = [pid.to_string(), started.to_string()];
-        let script = script_file!("../../scripts/kill-qemu.sh").with(arguments);
+        let script = script_file!("../../scripts/kill-qemu.sh").with_arguments(arguments);
         match self.host.run("killing a VM", &script) {
             Ok(_) => Ok(()),
             Err(RemoteError::Refused { .. }) => Err(ProviderError::Unkillable {
@@ -232,7 +232,7 @@ impl RemoteQemu {
         // QEMU pauses a VM whose CPU cannot continue.
         while started.is_ok()
             && libvirt.state(&domain)? == DomainState::Running
-            && wait.again_blocking()
+            && wait.pause_for_retry_blocking()
         {}
         let script = format!("tail -c {} {console}", console::BYTES);
         let output = self.host.run("reading the test VM's console", &script);

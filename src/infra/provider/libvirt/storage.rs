@@ -191,7 +191,7 @@ impl<'a> Pool<'a> {
     fn refresh(&self) -> Result<()> {
         let wait = Wait::new(BUSY, Duration::from_millis(50));
         while let Err(error) = self.pool.refresh(0) {
-            if !wait.again_blocking() {
+            if !wait.pause_for_retry_blocking() {
                 return Err(refused("refreshing the storage pool", volume::POOL)(error));
             }
         }

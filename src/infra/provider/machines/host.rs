@@ -190,7 +190,7 @@ impl Machine {
             Ok(certificate::fingerprint(pem.as_bytes()))
         };
         let joined = ca("print_cluster_ca")?;
-        let own = match kubernetes::trusted(kubeconfig) {
+        let own = match kubernetes::trusted_ca(kubeconfig) {
             None if joined.is_some() => ca("print_recorded_ca")?,
             trusted => trusted,
         };
@@ -238,7 +238,7 @@ impl Inner {
         if self.state(machine, &node.name)? == DomainState::Running {
             return self.add_tools(machine, node, installation);
         }
-        let _making = self.making();
+        let _making = self.creation_guard();
         let expect = |part: &HostPart| (*part, self.offers.expect(part.name(node.architecture)));
         let mut expected: BTreeMap<_, _> = installation.parts.iter().map(expect).collect();
         let done = |step| (installation.after_step)(&node.name, step);

@@ -152,7 +152,7 @@ impl Inner {
                 wanted: "container root",
             });
         };
-        let _making = self.making();
+        let _making = self.creation_guard();
         // A load balancer needs only the root image.
         let images = [Some(root), containerd.as_ref()].into_iter().flatten();
         let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
@@ -204,7 +204,7 @@ impl Inner {
     }
 
     /// Counts the calling thread among those that create a node, until the result is dropped.
-    pub(super) fn making(&self) -> Arc<()> {
+    pub(super) fn creation_guard(&self) -> Arc<()> {
         Arc::clone(&self.making)
     }
 

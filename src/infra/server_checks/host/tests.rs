@@ -18,8 +18,8 @@ fn plan(kubernetes: &str, install: Install) -> Plan {
 fn findings(kubernetes: &str, facts: &str) -> String {
     let (facts, plan) = (&facts.replace(',', "\n"), &plan(kubernetes, Install::Host));
     let show = |state| match state {
-        State::Missing { what, mend } => format!("!{what}; {mend}"),
-        State::Doubtful { what, mend } => format!("?{what}; {mend}"),
+        State::Missing { what, remedy } => format!("!{what}; {remedy}"),
+        State::Doubtful { what, remedy } => format!("?{what}; {remedy}"),
         State::Fine { what } => what,
     };
     let states = Inspected { facts, plan }.states().into_iter();

@@ -18,9 +18,7 @@ use crate::name::is_host_name;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
     /// In lower case, and without the brackets of an IPv6 address.
-    #[doc(hidden)]
     pub host: String,
-    #[doc(hidden)]
     pub port: u16,
 }
 
@@ -91,16 +89,12 @@ serde_as_text!(HostPort, "a host and a port");
 pub struct HttpUrl {
     is_https: bool,
     /// The server.
-    #[doc(hidden)]
     pub address: HostPort,
     /// The value of the `Host` header.
-    #[doc(hidden)]
     pub authority: String,
     /// The path and the query.
-    #[doc(hidden)]
     pub path: String,
     /// The value of the `Authorization` header, if the URL has a login.
-    #[doc(hidden)]
     pub authorization: Option<String>,
     /// The URL without its credentials.
     shown: String,
@@ -109,7 +103,6 @@ pub struct HttpUrl {
 }
 
 impl HttpUrl {
-    #[doc(hidden)]
     pub fn is_https(&self) -> bool {
         self.is_https
     }

@@ -105,7 +105,6 @@ impl MachineAddress {
     }
 
     /// Returns the entry for this server, without the settings that the `ssh` section provides.
-    #[doc(hidden)]
     pub fn without_shared(&self, shared: &SshSpec) -> MachineSpec {
         let SshSpec {
             user,

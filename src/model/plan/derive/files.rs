@@ -95,7 +95,7 @@ pub(super) fn node_files(
         Some(_) if has_image || plan.network.cni.is_bridge() => {
             files.push(file(
                 ROUTES,
-                render::network::routes_with(node, &listings.server_routes),
+                render::network::routes(node, &listings.server_routes),
             ));
             let rules = render::network::masquerade(plan, node);
             files.extend(rules.map(|rules| file(MASQUERADE, rules)));
@@ -103,7 +103,7 @@ pub(super) fn node_files(
         Some(_) => {}
         None => {
             files.push(file("/etc/resolv.conf", render::network::resolver(plan)));
-            let interface = render::network::interface_with(plan, node, &listings.lab_routes);
+            let interface = render::network::interface(plan, node, &listings.lab_routes);
             files.push(file("/etc/systemd/network/10-lab.network", interface));
         }
     }

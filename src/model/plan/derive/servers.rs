@@ -20,7 +20,6 @@ const MAX_WORKER_NUMBER: u8 = 240;
 
 /// One server, as the lab's record knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct KnownServer {
     pub address: Ipv4Addr,
     /// The name of its node.
@@ -56,7 +55,6 @@ pub struct Servers {
 
 /// Why the servers in `cluster.yaml` do not fit the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum ServerConflict {
     #[error("the servers {one} and {other} would both be the node {name}")]
     SameName {

@@ -16,7 +16,6 @@ use crate::plan::{NodePlan, NodeRole, Plan};
 
 /// The reason why a cluster cannot have a twin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NoTwin {
     /// A node's name is not valid in a lab.
     #[error(transparent)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use camino::Utf8Path;
 
-use super::{Changes, MOUNTS, Reach, or_none};
+use super::{Changes, HostService, Reach, or_none};
 use crate::config::Driver;
 use crate::plan::Plan;
 
@@ -21,7 +21,8 @@ impl Changes {
         };
         for path in paths {
             let (old, new) = (sources(now, wanted, path), sources(wanted, now, path));
-            self.compare(format!("{MOUNTS} at {path}"), &old, &new, reach);
+            let setting = HostService.at(format!("mounts at {path}"));
+            self.compare(setting, &old, &new, reach);
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Changes, Reach, or_none};
+use super::ChangeKind::{NodeCount, NodeSize, Server};
+use super::{Changes, Reach, Setting, or_none};
 use crate::name::NodeName;
 use crate::plan::{NodeKind, NodePlan, NodeRole, PATCHES, PlannedFile};
 
@@ -21,7 +22,8 @@ impl Changes {
             NodeRole::Etcd => Reach::Never,
             _ => Reach::Up,
         };
-        self.compare(format!("{key}.count"), &counts.0, &counts.1, reach);
+        let count = NodeCount.at(format!("{key}.count"));
+        self.compare(count, &counts.0, &counts.1, reach);
         if old.len() == new.len() && old != new {
             self.add(key, &list(&old), &list(&new), reach);
         }
@@ -29,7 +31,7 @@ impl Changes {
             .filter(|(node, _)| node.role == role)
             .collect();
         // A node's name is tied to its server's address. SSH settings may change freely.
-        self.measures(&pairs, "machines", Reach::Never, |node| {
+        self.compare_each(&pairs, Server.at("machines"), Reach::Never, |node| {
             let machine = node.machine.as_ref();
             machine.map_or("none".to_owned(), |machine| machine.address.to_string())
         });
@@ -56,31 +58,36 @@ impl Changes {
             NodeRole::LoadBalancer if pairs.len() < 2 => Reach::Never,
             _ => Reach::Up,
         };
-        self.measures(&pairs, "memory", size, |node| node.memory.to_string());
-        self.measures(&pairs, "cpus", size, |node| node.cpus.to_string());
-        self.measures(&pairs, "schedulable", Reach::Up, |node| {
+        self.compare_each(&pairs, NodeSize.at("memory"), size, |node| {
+            node.memory.to_string()
+        });
+        self.compare_each(&pairs, NodeSize.at("cpus"), size, |node| {
+            node.cpus.to_string()
+        });
+        self.compare_each(&pairs, "schedulable", Reach::Up, |node| {
             node.schedulable.to_string()
         });
-        self.measures(&pairs, "labels", Reach::Up, |node| {
+        self.compare_each(&pairs, "labels", Reach::Up, |node| {
             let words = node
                 .labels
                 .iter()
                 .map(|(key, value)| format!("{key}={value}"));
             or_none(words.collect())
         });
-        self.measures(&pairs, "taints", Reach::Up, |node| {
+        self.compare_each(&pairs, "taints", Reach::Up, |node| {
             or_none(node.taints.iter().map(ToString::to_string).collect())
         });
     }
 
     /// Compares one setting of a role's nodes. Reports it once for the role if all nodes change alike.
-    fn measures(
+    fn compare_each(
         &mut self,
         pairs: &[(&NodePlan, &NodePlan)],
-        what: &str,
+        setting: impl Into<Setting>,
         reach: Reach,
         measure: impl Fn(&NodePlan) -> String,
     ) {
+        let Setting { kind, key } = setting.into();
         let measured: Vec<_> = pairs
             .iter()
             .map(|(now, wanted)| (measure(now), measure(wanted)))
@@ -88,11 +95,12 @@ impl Changes {
         if let (Some((node, _)), Some(first)) = (pairs.first(), measured.first())
             && measured.iter().all(|pair| pair == first)
         {
-            let key = format!("{}.{what}", section(node.role));
-            return self.compare(key, &first.0, &first.1, reach);
+            let setting = kind.at(format!("{}.{key}", section(node.role)));
+            return self.compare(setting, &first.0, &first.1, reach);
         }
         for ((node, _), (now, wanted)) in pairs.iter().zip(&measured) {
-            self.compare(format!("{}'s {what}", node.name), now, wanted, reach);
+            let setting = kind.at(format!("{}'s {key}", node.name));
+            self.compare(setting, now, wanted, reach);
         }
     }
 

@@ -233,7 +233,7 @@ fn a_migration_to_balancing_nodes_can_be_undone() {
     let mut impossible = difference(&begun, &planned(crate::fixture::adopted));
     impossible.retain(|change| change.reach == Reach::Never);
     let keys: Vec<_> = impossible.iter().map(|change| &*change.key).collect();
-    assert_eq!(keys, [ENDPOINT]);
+    assert_eq!(keys, ["controlPlane.endpoint"]);
 }
 
 /// A new node may replace an adopted one, but the load balancer that clients use cannot change.

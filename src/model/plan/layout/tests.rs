@@ -65,7 +65,6 @@ const FAR: [(&str, &str); 2] = [
     ("name: demo", "name: demo\ninstall: host"),
 ];
 
-/// OTHER-SUBNET
 #[test]
 fn new_nodes_may_be_in_other_subnets() {
     let (now, _) = read(&[]).unwrap();
@@ -104,7 +103,6 @@ fn only_the_virtual_ip_and_the_bridge_need_one_subnet() {
     }
 }
 
-/// RANGES-OVERLAP
 #[test]
 fn ranges_may_overlap_the_servers_only_with_their_own_cni() {
     assert!(read(&[]).unwrap().0.removable_pod_range().is_some());

@@ -6,7 +6,6 @@ use crate::plan::{NodePlan, Plan, PlannedFile};
 
 /// Where a node keeps its load balancer.
 #[derive(Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Balancer {
     /// haproxy's unit.
     pub haproxy: &'static str,
@@ -62,7 +61,6 @@ impl Balancer {
         answers: "/opt/regent/bin/haproxy-answers",
     };
 
-    #[doc(hidden)]
     pub fn of(node: &NodePlan) -> &'static Self {
         match node.kind().is_host() {
             true => &Self::ON_HOST,

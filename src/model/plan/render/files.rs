@@ -11,7 +11,6 @@ use crate::xml::XmlError;
 
 /// An error in rendering a plan's files.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FilesError {
     /// A kubeadm document could not be written.
     #[error("cannot write a kubeadm document")]

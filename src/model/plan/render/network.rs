@@ -95,11 +95,7 @@ pub const ENDPOINT_SYSCTL: [&str; 2] = [
 /// - There is a route to each other node's pods. These routes are the whole pod network, and need no daemon or overlay.
 ///   networkd restores them after a reboot. Load balancers need them too, to answer pods that use the endpoint.
 /// - On a load balancer networkd keeps foreign addresses, because keepalived manages the virtual IP.
-pub fn interface(plan: &Plan, node: &NodePlan) -> String {
-    interface_with(plan, node, &PodRoutes::for_networkd(plan))
-}
-
-pub(crate) fn interface_with(plan: &Plan, node: &NodePlan, routes: &PodRoutes<'_>) -> String {
+pub(crate) fn interface(plan: &Plan, node: &NodePlan, routes: &PodRoutes<'_>) -> String {
     let network = &plan.network;
     let mut text = format!(
         "[Match]\nMACAddress={}\n\n[Network]\nAddress={}/{}\nGateway={}\nLinkLocalAddressing=no\n",
@@ -119,11 +115,7 @@ pub const ROUTES: &str = "/etc/systemd/system/pod-routes.service";
 
 /// Renders the unit that routes a server to other nodes' pods, and loads [`MASQUERADE`]. regent does not manage a
 /// server's network, so the unit restores removed routes and rules within half a minute.
-pub fn routes(plan: &Plan, node: &NodePlan) -> String {
-    routes_with(node, &PodRoutes::for_shell(plan))
-}
-
-pub(crate) fn routes_with(node: &NodePlan, routes: &PodRoutes<'_>) -> String {
+pub(crate) fn routes(node: &NodePlan, routes: &PodRoutes<'_>) -> String {
     let mut routes = routes.to_others(node);
     let (mut order, mut load) = ("", String::new());
     if node.kind().is_host() {

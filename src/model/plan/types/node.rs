@@ -30,7 +30,6 @@ pub enum NodeRole {
 
 impl NodeRole {
     /// The role's name in tables.
-    #[doc(hidden)]
     pub fn title(self) -> &'static str {
         match self {
             Self::LoadBalancer => "load balancer",
@@ -111,7 +110,6 @@ pub struct NodePlan {
 impl NodePlan {
     /// Returns the labels that its kubelet registers it with. The planner's `labels` step sets the others through the
     /// API.
-    #[doc(hidden)]
     pub fn kubelet_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.retain(|key, _| kubelet_may_set(key));

@@ -13,10 +13,10 @@ use regent_model::name::SnapshotName;
 use regent_reconcile::{self as reconcile, UpOptions};
 use regent_verify::{self as verify, Matrix, Operation, Ruling, Scenario, Seen};
 
-use crate::ops::verify::{
+use crate::verify::{
     Options, Refusal, Result, Run, VerificationError, reach_planned_nodes, run, target,
 };
-use crate::ops::{self, LockMode, Opened, Session};
+use crate::{LockMode, Opened, Session};
 
 /// The previous run on the same cluster.
 struct PreviousRun {
@@ -66,12 +66,12 @@ impl Runner<'_> {
                 self.run_until_restore_needed(session, site, indices, restore)
                     .await
             };
-            let done = ops::on_own_thread(|| session.on_opened(opened, cells))?;
+            let done = crate::on_own_thread(|| session.on_opened(opened, cells))?;
             indices = &indices[done..];
             let Some(snapshot) = restore.filter(|_| !indices.is_empty()) else {
                 return Ok(());
             };
-            ops::on_own_thread(|| ops::snapshot::restore(session, snapshot))?;
+            crate::on_own_thread(|| crate::snapshot::restore(session, snapshot))?;
             opened = session.open(LockMode::Change)?;
             just_started = true;
         }
@@ -249,7 +249,7 @@ async fn repair(session: &Session<'_>, site: &Site) -> Result<()> {
             session.events.warn(chain(&error));
         }
     }
-    let image = ops::boot_image(site)?;
+    let image = crate::boot_image(site)?;
     let options = UpOptions::default();
     let up = reconcile::up(site, &image, &options);
     session.or_interrupt(UNREPAIRED, up).await??;

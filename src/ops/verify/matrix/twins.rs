@@ -8,10 +8,10 @@ use regent_verify::{Matrix, Seen};
 
 use super::check_node_names;
 use super::runner::Runner;
-use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
-use crate::ops::twin::{self, Twin};
-use crate::ops::verify::{Refusal, Result};
-use crate::ops::{CommandError, Session};
+use crate::cluster_file::{ClusterFile, ClusterFileError};
+use crate::twin::{self, Twin};
+use crate::verify::{Refusal, Result};
+use crate::{CommandError, Session};
 
 /// A twin's plan, and the indices of its cells.
 pub(super) type PlannedTwin = (Plan, Vec<usize>);

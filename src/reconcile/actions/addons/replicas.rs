@@ -45,10 +45,10 @@ pub(crate) async fn await_dns_pods(
     observed: &ObservedState,
 ) -> bool {
     let failing = || observed.checks.iter().filter(|check| !check.ok());
-    let is_dns = |check: &Check| check.is(CheckKind::Dns);
-    let only_pods = failing().all(|check| is_dns(check) || check.is(CheckKind::KubeProxy));
+    let is_dns = |check: &Check| check.kind == CheckKind::Dns;
+    let only_pods = failing().all(|check| is_dns(check) || check.kind == CheckKind::KubeProxy);
     let awaits_dns = only_pods && failing().any(is_dns);
-    let Some(api) = observed.api.seen().filter(|_| awaits_dns) else {
+    let Some(api) = observed.api.observation().filter(|_| awaits_dns) else {
         return false;
     };
     let closed = closed(plan, &api.nodes).count();
@@ -58,7 +58,7 @@ pub(crate) async fn await_dns_pods(
     }
     let interval = Capabilities::of(plan).timeouts.settle_interval;
     let wait = Wait::new(POD_WAIT, interval);
-    while wait.again().await {
+    while wait.pause_for_retry().await {
         let dns = kubernetes.dns().await.ok().flatten();
         if !dns.is_some_and(is_starting) {
             break;

@@ -34,7 +34,7 @@ fn addons_follow_the_version_and_custom_images_stay() {
     assert_ne!(found[COREDNS], dns);
 }
 
-/// DNS-OUTSIDE: Lookups of outside names and addresses must be answered at once, not after a 2 s timeout.
+/// Lookups of outside names and addresses must be answered at once, not after a 2 s timeout.
 #[test]
 fn a_lab_without_egress_forwards_no_names() {
     let text = without_forwarding(COREFILE).unwrap();

@@ -1,7 +1,7 @@
 //! Gives a joining node the cluster's own images: pulled as its peers pull them, or else copied from the peer.
 
 use futures::future::try_join_all;
-use regent_infra::node::{script_file, sending};
+use regent_infra::node::{script_file, transfer_deadline};
 use regent_infra::site::Site;
 use regent_model::event::{abridged, chain};
 use regent_model::plan::NodePlan;
@@ -76,7 +76,7 @@ async fn transfer(
     peer: &NodePlan,
     images: &[String],
 ) -> Result<(), ReconcileError> {
-    let deadline = sending(MAX_ARCHIVE as u64);
+    let deadline = transfer_deadline(MAX_ARCHIVE as u64);
     let export = ["ctr", "--namespace", "k8s.io", "images", "export", "-"];
     let export = export.into_iter().chain(images.iter().map(String::as_str));
     let export = session(site, &peer.name)?

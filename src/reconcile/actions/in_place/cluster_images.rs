@@ -114,7 +114,7 @@ async fn pull(
     node: &NodePlan,
     name: &str,
 ) -> Result<Option<String>, ReconcileError> {
-    let lent = images::lent_crictl();
+    let lent = images::own_crictl_path();
     let has_crictl = format!("command -v crictl || test -x {lent}");
     if image
         .program("crictl", node.architecture)
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    /// OWN-IMAGES: An adopted cluster keeps pulling, also after its last adopted node has left.
+    /// An adopted cluster keeps pulling, also after its last adopted node has left.
     #[test]
     fn a_cluster_with_its_own_images_keeps_pulling() {
         let mut plan = planned(|_| {});

@@ -41,7 +41,7 @@ pub(super) fn stage(node: &NodePlan) -> String {
         NodeKind::Host => "recorded",
         _ => REPLACED,
     };
-    os::SCRIPT.to_owned() + &STAGE.with([LENT, originals])
+    os::SCRIPT.to_owned() + &STAGE.with_arguments([LENT, originals])
 }
 
 /// Copies the new binaries to the node, and refuses settings that the new version rejects. Running components are not
@@ -62,8 +62,9 @@ pub(super) async fn prepare(
     let arguments = [LENT, &minor]
         .into_iter()
         .chain(arguments.split_whitespace());
-    let prepare = script_file!("../../scripts/prepare-host-node-upgrade.sh").with(arguments);
-    kubeadm::outlive(site, name, "kubeadm upgrade node", &prepare).await?;
+    let prepare =
+        script_file!("../../scripts/prepare-host-node-upgrade.sh").with_arguments(arguments);
+    kubeadm::run_detached(site, name, "kubeadm upgrade node", &prepare).await?;
     // Scheduled backups use them. They also work with the etcd that is still running.
     if node.kind() == NodeKind::Host && node.has_member() {
         for tool in ["etcdctl", "etcdutl"] {
@@ -106,7 +107,7 @@ pub(in crate::actions) async fn try_kubelet(
 ) -> Result<Option<String>, ReconcileError> {
     let arguments = [kubelet, MISSING_KUBECONFIG, KUBEADM_FLAGS].into_iter();
     let arguments = arguments.chain(more.iter().map(String::as_str));
-    let tried = TRY.with(arguments);
+    let tried = TRY.with_arguments(arguments);
     let output = session(site, &node.name)?.script(tried).output().await?;
     Ok(kubelet_rejection(&String::from_utf8_lossy(&output.stderr)))
 }

@@ -107,7 +107,9 @@ pub(super) async fn prepare(
             }
             let replace = script_file!("../../scripts/replace-containerd.sh");
             let arguments = [LENT].into_iter().chain(PROGRAMS);
-            Ok(Some(os::SCRIPT.to_owned() + &replace.with(arguments)))
+            Ok(Some(
+                os::SCRIPT.to_owned() + &replace.with_arguments(arguments),
+            ))
         }
     }
 }

@@ -132,7 +132,7 @@ async fn run(
     let arguments = [&*id].into_iter().chain(mounts.iter().map(String::as_str));
     let arguments = arguments.chain([container.image, &id]);
     let arguments = arguments.chain(container.command.iter().chain(flags).copied());
-    let script = script_file!("../../scripts/run-isolated-container.sh").with(arguments);
+    let script = script_file!("../../scripts/run-isolated-container.sh").with_arguments(arguments);
     let script = session(site, &node.name)?.script(script);
     let output = script.deadline(DEADLINE).output().await?;
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -55,7 +55,7 @@ pub(super) async fn prepare(
         arguments.push(name);
     }
     session(site, &node.name)?.push(&files).await?;
-    Ok(script_file!("../../scripts/install-static-pods.sh").with(arguments))
+    Ok(script_file!("../../scripts/install-static-pods.sh").with_arguments(arguments))
 }
 
 /// Merges a node's manifests for the upgrade from one of the `images` to the other, and refuses settings that the new
@@ -134,8 +134,8 @@ async fn render_defaults(
     let config = private(format!("{LENT}/kubeadm.yaml"), config);
     session(site, name)?.push(&[config]).await?;
     let script = script_file!("../../scripts/render-default-static-pods.sh")
-        .with([LENT, etcd_topology(node)]);
-    kubeadm::outlive(site, name, "kubeadm init phase", &script).await
+        .with_arguments([LENT, etcd_topology(node)]);
+    kubeadm::run_detached(site, name, "kubeadm init phase", &script).await
 }
 
 /// Reads a static pod's manifest, as text and parsed.

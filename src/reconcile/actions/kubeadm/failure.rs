@@ -85,7 +85,6 @@ mod tests {
 
     use super::*;
 
-    /// ERROR-FLOOD
     #[test]
     fn a_check_that_fails_for_many_images_is_named_once_with_its_fix() {
         let noise = "rpc error: code = Unknown ".repeat(30);

@@ -68,8 +68,8 @@ pub(super) async fn all(
     };
     let arguments = [program, runs.to_owned()].into_iter();
     let arguments = arguments.chain((0..=earlier.len()).map(directory));
-    let script = script_file!("../../scripts/render-settings.sh").with(arguments);
-    kubeadm::outlive(site, name, "kubeadm init phase --dry-run", &script).await?;
+    let script = script_file!("../../scripts/render-settings.sh").with_arguments(arguments);
+    kubeadm::run_detached(site, name, "kubeadm init phase --dry-run", &script).await?;
     let after = read(site, node, &directory(0), wanted).await?;
     let mut before = Vec::new();
     for (number, settings) in (1..).zip(earlier) {

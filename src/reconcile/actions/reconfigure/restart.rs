@@ -7,7 +7,6 @@ use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
-use regent_model::node_time;
 use regent_model::plan::render::etcd_weight;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 use regent_model::wait::{Late, Wait};
@@ -116,7 +115,7 @@ async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(
             .iter()
             .filter(|it| component(it) == exited.as_deref().and_then(component));
         let keeps_exiting = same.count() >= MAX_EXITS;
-        if keeps_exiting || !wait.again().await {
+        if keeps_exiting || !wait.pause_for_retry().await {
             return Err(wait.late(why));
         }
     }
@@ -138,7 +137,8 @@ async fn is_stable(site: &Site, node: &NodePlan) -> Result<(), Unhealthy> {
 async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Unhealthy> {
     let failed = |error: ReconcileError| chain(&error);
     let arguments = [STAGING, "kubelet"].into_iter().chain(components(node));
-    let script = script_file!("../../scripts/print-component-processes.sh").with(arguments);
+    let script =
+        script_file!("../../scripts/print-component-processes.sh").with_arguments(arguments);
     let command = session(site, &node.name).map_err(failed)?.script(script);
     let output = command.deadline(ASK).output().await;
     let output = output.map_err(|error| chain(&error))?;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use regent_clients::kubernetes::{Kubernetes, retry};
 use regent_infra::site::Site;
-use regent_model::node_time;
 use serde_json::{Map, Value};
 
 use crate::ReconcileError;

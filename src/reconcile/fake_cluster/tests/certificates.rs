@@ -62,7 +62,6 @@ fn assert_trusted(bench: &Bench, node: &str, ca: &[u8], after: &str) {
     assert_eq!(verified, Ok(()), "{node} after {after}");
 }
 
-/// CROSS-CERT
 #[test]
 fn the_cross_certificate_survives_every_reissue() {
     on_cluster(3, 0, async |bench| {
@@ -120,7 +119,6 @@ fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
     (before, after)
 }
 
-/// UPGRADE-NO-RENEW
 #[test]
 fn an_in_place_upgrade_renews_certificates() {
     on_threads(async || {

@@ -299,7 +299,7 @@ fn power_and_disks_are_lost() {
         let missing: Vec<_> = status
             .checks
             .iter()
-            .filter_map(|check| check.missing.clone())
+            .filter_map(|check| check.problem.clone())
             .collect();
         assert!(missing[0].contains("not running: m1, w1"), "{missing:?}");
         drop(site);

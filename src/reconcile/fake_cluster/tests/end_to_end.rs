@@ -15,7 +15,11 @@ async fn problems(bench: &Bench) -> Vec<String> {
     let site = bench.site();
     let kubernetes = connect_api(&site).await.unwrap();
     let status = Box::pin(status(&site, Some(&kubernetes))).await;
-    status.checks.iter().filter_map(Check::problem).collect()
+    status
+        .checks
+        .iter()
+        .filter_map(Check::failure_line)
+        .collect()
 }
 
 #[test]

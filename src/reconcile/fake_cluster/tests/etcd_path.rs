@@ -58,7 +58,6 @@ async fn until_the_upgrade_begins(bench: &Bench, newer: &Plan) {
     kill_when(begun, bench.up_to(newer)).await;
 }
 
-/// ETCD-PATH
 #[test]
 fn etcd_is_patched_before_an_upgrade() {
     on_threads(async || {

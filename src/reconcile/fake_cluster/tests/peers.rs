@@ -20,7 +20,6 @@ fn edit(bench: &Bench, name: &str, patch: Value) {
     bench.truth.patch(&format!("/api/v1/nodes/{name}"), patch);
 }
 
-/// NODE-ANNOTATIONS
 #[test]
 fn a_recreated_node_keeps_its_annotations_and_cordon() {
     on_cluster(1, 2, async |bench| {
@@ -39,7 +38,7 @@ fn a_recreated_node_keeps_its_annotations_and_cordon() {
             assert_eq!(w1["metadata"]["annotations"], kept, "{after}");
             assert_eq!(w1["spec"]["unschedulable"], true, "{after}");
             assert_ne!(w2["spec"]["unschedulable"], true, "{after}");
-            assert!(bench.record().to_bear.is_empty(), "{after}");
+            assert!(bench.record().labels_and_taints.is_empty(), "{after}");
         };
         bench.replace("w1").await.unwrap();
         assert_kept("replace");
@@ -56,7 +55,6 @@ fn a_recreated_node_keeps_its_annotations_and_cordon() {
     });
 }
 
-/// EXCLUDE-LB
 #[test]
 fn a_removed_load_balancer_exclusion_stays_removed() {
     on_threads(async || {

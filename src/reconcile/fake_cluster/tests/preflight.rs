@@ -82,7 +82,6 @@ async fn dry_run(bench: &Bench, plan: &Plan) -> String {
     refusals.iter().map(|it| format!("{it}\n")).collect()
 }
 
-/// HOSTPATH-DATA
 #[test]
 fn host_path_data_is_deleted_only_by_name() {
     on_cluster(1, 2, async |bench| {
@@ -142,7 +141,6 @@ fn data_that_no_pod_uses_now_is_found() {
     });
 }
 
-/// PV-UNSEEN
 #[test]
 fn a_volume_that_match_fields_ties_to_a_node_is_found() {
     on_cluster(1, 1, async |bench| {
@@ -157,7 +155,6 @@ fn a_volume_that_match_fields_ties_to_a_node_is_found() {
     });
 }
 
-/// PDB-UPGRADE
 #[test]
 fn a_blocking_budget_is_refused_before_an_upgrade() {
     on_threads(async || {
@@ -177,7 +174,6 @@ fn a_blocking_budget_is_refused_before_an_upgrade() {
     });
 }
 
-/// WEBHOOK-DOWN
 #[test]
 fn no_node_leaves_while_a_webhook_would_block_its_join() {
     on_cluster(3, 0, async |bench| {
@@ -230,7 +226,6 @@ fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
     });
 }
 
-/// SLOW-POD
 #[test]
 fn a_drain_that_times_out_uncordons_its_node() {
     on_cluster(1, 2, async |bench| {
@@ -259,7 +254,6 @@ fn a_drain_that_times_out_uncordons_its_node() {
     });
 }
 
-/// NODE-IP-FLAG
 #[test]
 fn a_flag_with_one_nodes_address_is_refused() {
     on_threads(async || {

@@ -167,7 +167,6 @@ fn write_default_timers(bench: &Bench) {
     bench.steps();
 }
 
-/// TUNING-FIXED
 #[test]
 fn timers_change_both_ways_without_recreating_a_node() {
     on_cluster(1, 1, async |bench| {

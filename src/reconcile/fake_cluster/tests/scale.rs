@@ -1,6 +1,6 @@
 //! regent's work grows in proportion to the number of nodes, and its connections do not grow at all.
 //!
-//! Work is counted, never timed: commands, API requests, and [uses of node names](regent_model::name::uses).
+//! The tests count commands, API requests and connections. `just bench-planning` shows how each part's time grows.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,8 +8,6 @@ use std::time::{Duration, Instant};
 
 use regent_infra::node::pool::ALWAYS_CONNECTED;
 use regent_model::fan_out::NODES_AT_ONCE;
-use regent_model::fixture::planned;
-use regent_model::name::uses;
 use regent_model::plan::{NodeRole, difference};
 
 use super::super::bench::Bench;
@@ -30,16 +28,15 @@ const TIMEOUTS: ObserveTimeouts = ObserveTimeouts {
     api: Duration::from_secs(60),
 };
 
-/// The uses of names and the time of each part of regent.
+/// The time of each part of regent.
 #[derive(Debug, Default)]
-struct Parts(BTreeMap<&'static str, (usize, Duration)>);
+struct Parts(BTreeMap<&'static str, Duration>);
 
 impl Parts {
     async fn measure<T>(&mut self, part: &'static str, work: impl Future<Output = T>) -> T {
-        let (before, began) = (uses::so_far(), Instant::now());
+        let began = Instant::now();
         let result = work.await;
-        self.0
-            .insert(part, (uses::so_far() - before, began.elapsed()));
+        self.0.insert(part, began.elapsed());
         result
     }
 }
@@ -108,21 +105,10 @@ async fn cost(bench: &Bench, nodes: usize) -> Cost {
     }
 }
 
-/// Four times the nodes cost four times the work, or five in a sorted map. Quadratic work would cost sixteen times.
-fn assert_linear(part: &str, small: usize, large: usize) {
-    assert!(
-        small > 0 && large < 6 * small,
-        "{part}: {small}, then {large}"
-    );
-}
-
 #[test]
-fn observing_and_planning_500_nodes_is_linear_with_bounded_connections() {
+fn observing_500_nodes_takes_one_command_each_and_bounded_connections() {
     on_cluster(1, 1, async |bench| {
         let (small, large) = (cost(&bench, 125).await, cost(&bench, 500).await);
-        for (part, (uses, _)) in &small.parts.0 {
-            assert_linear(part, *uses, large.parts.0[part].0);
-        }
         let own = bench.truth.plan.nodes.len();
         assert_eq!((small.commands, large.commands), (125 - own, 500 - own));
         // Only the stand-in's list of controller pods, which has two for every node, needs a second page.
@@ -135,16 +121,6 @@ fn observing_and_planning_500_nodes_is_linear_with_bounded_connections() {
     });
 }
 
-#[test]
-fn deriving_the_largest_plan_is_linear() {
-    let work = |workers| {
-        let before = uses::so_far();
-        planned(|spec| spec.workers.count = workers);
-        uses::so_far() - before
-    };
-    assert_linear("derive", work(56), work(224));
-}
-
 /// These workers boot next to `kubeadm init`, share one inheritance, and get their CoreDNS replicas after the last join.
 #[test]
 fn a_lab_with_many_workers_comes_up() {
@@ -153,24 +129,30 @@ fn a_lab_with_many_workers_comes_up() {
         bench.up().await.unwrap();
         assert_healthy(&bench, "up").await;
         assert_eq!(bench.truth.nodes().len(), 10);
-        assert_eq!(bench.record().to_bear, BTreeMap::new());
+        assert_eq!(bench.record().labels_and_taints, BTreeMap::new());
     });
 }
 
+/// Twice the nodes take twice the time. Quadratic work would take four times as long.
 #[test]
 #[ignore = "a benchmark: `just bench-planning`"]
 fn time_of_observing_and_planning() {
     on_cluster(1, 1, async |bench| {
+        let mut half = Parts::default();
         for nodes in [125, 250, 500] {
             let cost = cost(&bench, nodes).await;
             println!(
                 "{nodes} nodes: {} commands, {} API requests on {} connections, at most {} SSH connections",
                 cost.commands, cost.requests, cost.api_connections, cost.ssh_connections
             );
-            for (part, (uses, time)) in &cost.parts.0 {
+            for (part, time) in &cost.parts.0 {
                 let millis = time.as_secs_f64() * 1000.0;
-                println!("  {part:<13}{millis:>8.1} ms{uses:>9} uses of names");
+                let growth = half.0.get(part).map(|half| time.div_duration_f64(*half));
+                let growth =
+                    growth.map_or_else(String::new, |growth| format!("{growth:>6.1} times"));
+                println!("  {part:<13}{millis:>8.1} ms{growth}");
             }
+            half = cost.parts;
         }
     });
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::on_threads;
 use crate::fake_cluster::bench::Bench;
-use crate::{rotate_service_account_key, rotate_service_account_key_with};
+use crate::rotate_service_account_key;
 
 pub(super) const MANIFEST: &str = "etc/kubernetes/manifests/kube-apiserver.yaml";
 
@@ -33,7 +33,9 @@ async fn rotated(minutes: u64) -> Bench {
 
 /// Runs the command. Returns the remaining wait to the nearest hour, or none if the old key is gone.
 async fn hours_left(bench: &Bench) -> Option<i64> {
-    let signed = rotate_service_account_key(&bench.site()).await.unwrap();
+    let signed = rotate_service_account_key(&bench.site(), None)
+        .await
+        .unwrap();
     assert_eq!(signed.key, 2);
     let left = signed.old_until?.duration_since(Timestamp::now());
     Some((left.as_mins() + 30) / 60)
@@ -48,7 +50,6 @@ fn pod(name: &str, phase: &str, seconds: i64) -> Value {
     })
 }
 
-/// SA-KEY-WAIT
 #[test]
 fn the_old_key_outlives_the_longest_token() {
     on_threads(async || {
@@ -103,7 +104,7 @@ fn a_chosen_lifetime_overrides_the_clusters() {
         bench.set_objects("pods", &[pod("long", "Running", 72 * 3600)]);
         for (hours, stays) in [(31, true), (29, false)] {
             let chosen = Some(SignedDuration::from_hours(hours));
-            let signed = rotate_service_account_key_with(&bench.site(), chosen).await;
+            let signed = rotate_service_account_key(&bench.site(), chosen).await;
             assert_eq!(signed.unwrap().old_until.is_some(), stays, "{hours} hours");
         }
     });

@@ -14,7 +14,11 @@ fn service_account_key_rotation() {
         for node in ["m1", "m2"] {
             age(&bench, node, MANIFEST, 60);
         }
-        let rotate = async || rotate_service_account_key(&bench.site()).await.unwrap();
+        let rotate = async || {
+            rotate_service_account_key(&bench.site(), None)
+                .await
+                .unwrap()
+        };
         let (commands, signed) = bench.killed_until_done((1..).step_by(3), &rotate).await;
         assert!(commands > 10, "killed only until command {commands}");
         assert_eq!((signed.key, signed.old_until.is_some()), (2, true));

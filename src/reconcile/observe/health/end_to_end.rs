@@ -165,7 +165,7 @@ async fn services(
         "kubernetes.default.svc.{}",
         domain.unwrap_or("cluster.local")
     );
-    let script = QUERY_DNS.with([&dns.ip().to_string(), &dns.port().to_string(), &name]);
+    let script = QUERY_DNS.with_arguments([&dns.ip().to_string(), &dns.port().to_string(), &name]);
     let queries = nodes.iter().map(async |node| {
         let query = async {
             let command = session(site, &node.name)?.script(script.clone());
@@ -267,7 +267,7 @@ mod tests {
             })
         });
         drop(server);
-        let script = QUERY_DNS.with(["127.0.0.1", &port, "kubernetes.default.svc.a."]);
+        let script = QUERY_DNS.with_arguments(["127.0.0.1", &port, "kubernetes.default.svc.a."]);
         let output = Command::new("sh").args(["-c", &script]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         answering.into_iter().for_each(|it| it.join().unwrap());

@@ -1,16 +1,26 @@
 //! The health check of etcd: quorum, members and alarms.
 
+use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 
 use super::{join_problems, listed, names};
 use crate::observe::state::ObservedState;
 
-/// Precedes the names of nodes whose members do not vote or answer, while etcd has a quorum.
-const UNHEALTHY_MEMBER: &str = "no healthy voting member";
-
-/// Whether a failed check's line reports such a member. The public [`Check`] and errors carry only text.
-pub(crate) fn reports_unhealthy_member(line: &str) -> bool {
-    line.contains(UNHEALTHY_MEMBER)
+/// The nodes whose members do not vote or answer, while the others have a quorum. Only for an etcd that regent manages.
+pub(crate) fn failed_members(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
+    let etcd = &observed.etcd;
+    if !etcd.quorum || plan.existing_etcd.is_some() {
+        return Vec::new();
+    }
+    let is_healthy = |node: &NodePlan| {
+        let status = etcd.statuses.get(&node.name);
+        let member = etcd.member(node).filter(|member| !member.learner);
+        member.zip(status).is_some_and(|(member, status)| {
+            status.id == member.id && status.cluster == etcd.cluster && status.leader != 0
+        })
+    };
+    let failed = plan.etcd_nodes().filter(|node| !is_healthy(node));
+    names(failed).cloned().collect()
 }
 
 pub(super) fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
@@ -42,19 +52,9 @@ pub(super) fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
         let silent = silent.map(|(name, at)| format!("{name} (https://{at})"));
         return join_problems([listed("does not answer", silent), alarms(plan, observed)]);
     }
-    let healthy = |node: &NodePlan| {
-        let status = etcd.statuses.get(&node.name);
-        let member = etcd.member(node).filter(|member| !member.learner);
-        member.is_some_and(|member| {
-            status.is_some_and(|status| {
-                status.id == member.id && status.cluster == etcd.cluster && status.leader != 0
-            })
-        })
-    };
-    let missing = names(plan.etcd_nodes().filter(|node| !healthy(node)));
     let unplanned = etcd.unplanned(&[plan]).into_iter();
     join_problems([
-        listed(UNHEALTHY_MEMBER, missing),
+        listed("no healthy voting member", failed_members(plan, observed)),
         listed("unplanned member", unplanned.map(|member| &member.peer)),
         alarms(plan, observed),
     ])

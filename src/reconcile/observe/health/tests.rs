@@ -85,7 +85,7 @@ fn lease(observed: &mut ObservedState, node: &str, seconds: i64) {
 fn missing((plan, observed): &(Plan, ObservedState)) -> Vec<String> {
     checks(plan, observed)
         .into_iter()
-        .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)))
+        .filter_map(|check| check.failure_line())
         .collect()
 }
 
@@ -110,7 +110,7 @@ fn a_scheduler_that_does_not_run_is_missing() {
     );
 }
 
-/// STALE: Every node has just booted after a power cut, and the API still shows the old state.
+/// Every node has just booted after a power cut, and the API still shows the old state.
 #[test]
 fn stale_status_is_not_trusted() {
     let mut cluster = healthy();

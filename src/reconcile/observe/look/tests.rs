@@ -25,7 +25,7 @@ fn node(name: &str) -> NodePlan {
 /// `existing`.
 #[test]
 fn a_member_that_would_bootstrap_is_incomplete() {
-    let files = crate::observe::state::kubeadm::whole(&node("m1"));
+    let files = crate::observe::state::kubeadm::files_of_joined_node(&node("m1"));
     let files: String = files.iter().map(|file| format!("file={file}\n")).collect();
     let stage = |pod: &str| {
         let text = format!("{files}{pod}data=yes\nunits=inactive active active\n");

@@ -127,7 +127,7 @@ pub(crate) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> Vec<&'f str> {
 }
 
 /// All files of a fully joined node, apart from etcd's data.
-pub(crate) fn whole(node: &NodePlan) -> Vec<&'static str> {
+pub(crate) fn files_of_joined_node(node: &NodePlan) -> Vec<&'static str> {
     let mut files = match node.role {
         NodeRole::Worker => WORKER.to_vec(),
         _ => made_on(node, &CONTROL_PLANE.concat()),
@@ -160,7 +160,7 @@ impl Kubeadm {
             Stage::Busy
         } else if !begun && !has_data && !self.emptied {
             Stage::Blank
-        } else if (data || !node.has_member()) && self.has(&whole(node)) {
+        } else if (data || !node.has_member()) && self.has(&files_of_joined_node(node)) {
             Stage::Whole
         } else {
             Stage::Partial

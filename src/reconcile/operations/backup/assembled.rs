@@ -35,7 +35,6 @@ const NO_CLIENT: u32 = 127;
 
 /// An encrypted backup in memory.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Assembled {
     /// The node that supplied its contents.
     pub node: NodeName,
@@ -85,7 +84,7 @@ pub async fn keep_copy(
     // etcd may share that disk, and exits when it is full.
     let needed = (made.content.len() >> 20) + 256;
     let has_room = script_file!("../../scripts/require-free-space.sh");
-    let has_room = has_room.with([plan.to.to_string(), needed.to_string()]);
+    let has_room = has_room.with_arguments([plan.to.to_string(), needed.to_string()]);
     node.script(has_room).run().await?;
     let file = node_file(path.clone(), 0o600, made.content.clone());
     node.push(&[file]).await?;
@@ -104,7 +103,7 @@ async fn assemble_from(
     let (cluster, layout) = (&site.plan.cluster, &site.plan.layout);
     let mismatch = |what: &str| ReconcileError::Mismatch(format!("{}: {what}", node.name()));
     let ca = node.read_ca().await?;
-    if is_foreign(kubernetes::trusted(&site.kubeconfig()).as_deref(), &ca) {
+    if is_foreign(kubernetes::trusted_ca(&site.kubeconfig()).as_deref(), &ca) {
         return Err(mismatch("it belongs to another cluster"));
     }
     let id = node.script(id_for(layout) + "echo $id").deadline(ASK);

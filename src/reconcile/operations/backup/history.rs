@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use jiff::civil::DateTime;
-use regent_infra::node::{Node, script_file, sending};
+use regent_infra::node::{Node, script_file, transfer_deadline};
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::{ClusterName, NodeName};
@@ -13,7 +13,7 @@ use regent_model::plan::{BackupPlan, NodePlan, NodeRole};
 
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
-use crate::lookup::{holds, kept, known, session};
+use crate::lookup::{holds, known, left_unchanged_error, session};
 use crate::observe::ObserveTimeouts;
 
 /// How much of a backup regent holds in memory at a time.
@@ -88,8 +88,8 @@ impl<'a> History<'a> {
         plan: &'a BackupPlan,
         of: &NodePlan,
     ) -> Result<Option<Self>, ReconcileError> {
-        let (node, timeouts) = (session(site, &of.name)?, ObserveTimeouts::of(site));
-        let list = script_file!("../../scripts/list-backups.sh").with([&plan.to]);
+        let (node, timeouts) = (session(site, &of.name)?, ObserveTimeouts::of(&site.plan));
+        let list = script_file!("../../scripts/list-backups.sh").with_arguments([&plan.to]);
         let list = node.script(list).deadline(ASK).run();
         let lines = match timeouts.heard(of.address, ASK * 2, list).await {
             Some(Ok(lines)) => lines,
@@ -138,10 +138,10 @@ impl<'a> History<'a> {
         let part = directory.join(format!(".{}.copy", self.site.plan.cluster));
         let needed = ((backup.size >> 20) + RESERVE_MIB).to_string();
         let has_room = script_file!("../../scripts/require-free-space.sh");
-        let has_room = has_room.with([directory.as_str(), &needed]);
+        let has_room = has_room.with_arguments([directory.as_str(), &needed]);
         let begin = format!("rm -f {part}\n{has_room}umask 077\n: >{part}");
         self.node.script(begin).run().await?;
-        let limit = sending(PIECE_MIB << 20);
+        let limit = transfer_deadline(PIECE_MIB << 20);
         for piece in 0..backup.size.div_ceil(PIECE_MIB << 20) {
             let skip = piece * PIECE_MIB;
             let read = format!("dd if={path} bs=1M skip={skip} count={PIECE_MIB} iflag=fullblock");
@@ -149,12 +149,12 @@ impl<'a> History<'a> {
             let append = self.node.command(["sh", "-c", &format!("cat >>{part}")]);
             append.stdin(piece).deadline(limit).run().await?;
         }
-        let limit = sending(backup.size);
+        let limit = transfer_deadline(backup.size);
         let hash = from.command(["sha256sum", path.as_str()]).deadline(limit);
         let hash = hash.run().await?;
         let hash = hash.split(' ').next().unwrap_or_default();
         let accept = script_file!("../../scripts/accept-backup-copy.sh");
-        let accept = accept.with([part.as_str(), path.as_str(), hash]);
+        let accept = accept.with_arguments([part.as_str(), path.as_str(), hash]);
         self.node.script(accept).deadline(limit).run().await?;
         Ok(())
     }
@@ -231,7 +231,10 @@ pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), Reconc
             Err(error) => why += &format!("; {}", chain(&error)),
         }
     }
-    Err(kept(name, why + "; make room for them, or delete them"))
+    Err(left_unchanged_error(
+        name,
+        why + "; make room for them, or delete them",
+    ))
 }
 
 #[cfg(test)]

@@ -40,7 +40,6 @@ pub struct OpenedBackup {
 
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackupError {
     /// The file cannot be read.
     #[error("cannot read {path}")]
@@ -136,7 +135,6 @@ impl OpenedBackup {
     }
 
     /// Refuses a backup of another Kubernetes version than the plan's.
-    #[doc(hidden)]
     pub fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
         let (own, planned) = (&self.about.kubernetes, plan.kubernetes.tag());
         match *own == planned {

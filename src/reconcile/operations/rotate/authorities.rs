@@ -163,7 +163,7 @@ enum Stage {
 }
 
 async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
-    let script = STAGE.with([&next_directory(site), marker_ca(node)]);
+    let script = STAGE.with_arguments([&next_directory(site), marker_ca(node)]);
     let output = run_script(site, &node.name, script).await?;
     Ok(match output.trim() {
         "trusted" => Stage::Trusted,
@@ -183,7 +183,7 @@ async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let first = first.ok_or_else(|| {
         ReconcileError::Mismatch(format!("{}: {ca} is not a valid certificate", node.name))
     })?;
-    let script = GENERATE.with([&[marker_ca, &first], authorities(node)].concat());
+    let script = GENERATE.with_arguments([&[marker_ca, &first], authorities(node)].concat());
     session.script(locked(&script)).run().await?;
     Ok(())
 }
@@ -191,7 +191,7 @@ async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
 /// Reissues all certificates with the next CAs, which the `signers` have.
 async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> {
     let next = next_directory(site);
-    let reissue = locked(&REISSUE.with([&next]));
+    let reissue = locked(&REISSUE.with_arguments([&next]));
     let mut files: Vec<NodeFile> = Vec::new();
     for signer in signers {
         // An external etcd's key stays where it is.
@@ -226,7 +226,7 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         let client = format!("/O=system:nodes/CN=system:node:{}", node.name);
         let certificate = sign_client(site, signer, ("ca", &client), (node, KUBELET, KUBELET));
         let certificate = certificate.await?;
-        let script = locked(&INSTALL_FOR_KUBELET.with([KUBELET, &certificate]));
+        let script = locked(&INSTALL_FOR_KUBELET.with_arguments([KUBELET, &certificate]));
         run_script(site, &node.name, script).await?;
         reissue_serving_certificate(site, signer, node).await?;
         pass_failpoint("certify kubelet", node);
@@ -253,11 +253,11 @@ async fn reissue_serving_certificate(
         return Ok(());
     }
     let (current, next) = (site.plan.layout.ca(), next_directory(site) + "/ca");
-    let sign = SIGN_SERVER.with([&current, &next, node.name.as_str()]);
+    let sign = SIGN_SERVER.with_arguments([&current, &next, node.name.as_str()]);
     let signing = session(site, &signer.name)?.command(["sh", "-eu", "-c", &sign, "sign"]);
     let new = signing.stdin(old).run().await?;
     if !new.is_empty() {
-        let install = locked(&INSTALL_FOR_KUBELET.with([KUBELET_SERVER, &new]));
+        let install = locked(&INSTALL_FOR_KUBELET.with_arguments([KUBELET_SERVER, &new]));
         run_script(site, &node.name, install).await?;
     }
     Ok(())
@@ -270,9 +270,10 @@ async fn sign_client(
     (authority, client): (&str, &str),
     (node, certificate, key): (&NodePlan, &str, &str),
 ) -> Result<String, ReconcileError> {
-    let request = REQUEST.with([certificate, key]);
+    let request = REQUEST.with_arguments([certificate, key]);
     let request = run_script(site, &node.name, request).await?;
-    let sign = SIGN_CLIENT.with([&format!("{}/{authority}", next_directory(site)), client]);
+    let sign =
+        SIGN_CLIENT.with_arguments([&format!("{}/{authority}", next_directory(site)), client]);
     let signer = session(site, &signer.name)?;
     let signing = signer.command(["sh", "-eu", "-c", &sign, "sign"]);
     Ok(signing.stdin(request).run().await?)

@@ -123,7 +123,7 @@ pub(super) async fn restart_member_if_stale(
     session.script(stop(&[ETCD])).run().await?;
     let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
     again.map_err(|late| ReconcileError::behind(&node.name, late))?;
-    let client = client(site, ObserveTimeouts::of(site).etcd).await?;
+    let client = client(site, ObserveTimeouts::of(&site.plan).etcd).await?;
     caught_up(&client, node, &before).await?;
     Ok(())
 }

@@ -9,12 +9,12 @@ use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
-use regent_model::plan::render::kubeadm::{SecretsKey, encryption_anew, encryption_keys};
+use regent_model::plan::render::kubeadm::{SecretsKey, encryption_keys, encryption_with_new_key};
 use regent_model::wait;
 use serde::Serialize;
 
 use crate::ReconcileError;
-use crate::actions::control_plane::member;
+use crate::actions::control_plane::working_control_plane_node;
 use crate::actions::encryption::{draw, keep, push};
 use crate::lookup::{api_server, connect_api, read_text};
 use crate::observe::read_etcd_prefix;
@@ -88,7 +88,10 @@ pub(crate) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
     let Some(node) = nodes.next().filter(|node| !node.secrets.is_none()) else {
         return Ok(false);
     };
-    let left = read(site, node).await?.iter().any(SecretsKey::is_plain);
+    let left = read(site, node)
+        .await?
+        .iter()
+        .any(SecretsKey::is_unencrypted);
     if left {
         rotate_secrets_key(site).await?;
     }
@@ -98,11 +101,14 @@ pub(crate) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
 /// Replaces any existing keys and ciphers with one new key, and returns the number of Secrets. Only for a cluster that
 /// is not in use yet: until all API servers have the key, one may write what another cannot read.
 pub(crate) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
-    let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
+    let (nodes, any) = (
+        || site.plan.control_plane(),
+        working_control_plane_node(site).await?,
+    );
     let (text, old) = file(site, &any).await?;
     let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);
     let key = draw(last.saturating_add(1))?;
-    let [both, alone] = encryption_anew(&text, site.plan.secrets(), &key)?;
+    let [both, alone] = encryption_with_new_key(&text, site.plan.secrets(), &key)?;
     try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
     try_join_all(nodes().map(|node| loaded(site, node))).await?;
     let api = connect_api(site).await?;

@@ -49,16 +49,12 @@ pub struct Signed {
 }
 
 /// Gives the control plane a new key for service accounts' tokens. The old key stays valid for the longest token
-/// lifetime in the cluster, and for at least 24 hours. A call after that removes it.
+/// lifetime in the cluster, and for at least 24 hours. A call after that removes it. A `token_lifetime` replaces
+/// the longest one that is found in the cluster.
 ///
 /// # Errors
 /// When a control-plane node does not answer, or its API server does not come back.
-pub async fn rotate_service_account_key(site: &Site) -> Result<Signed, ReconcileError> {
-    rotate_service_account_key_with(site, None).await
-}
-
-/// Like [`rotate_service_account_key`]. A `token_lifetime` replaces the longest one that is found in the cluster.
-pub async fn rotate_service_account_key_with(
+pub async fn rotate_service_account_key(
     site: &Site,
     token_lifetime: Option<SignedDuration>,
 ) -> Result<Signed, ReconcileError> {
@@ -170,7 +166,7 @@ async fn needed_until(
         let session = session(site, &node.name)?;
         let started = api_server(site, node).await?.started().await?;
         let (second, exact) = (format!("{started:.0}"), format!("{started:.6}"));
-        let record = RECORD_SIGNING.with([SIGNING, &private, &second, &exact]);
+        let record = RECORD_SIGNING.with_arguments([SIGNING, &private, &second, &exact]);
         session.script(record).run().await?;
         let signing = written(site, node, SIGNING).await?;
         let since = signing.max(written(site, node, &private).await?);

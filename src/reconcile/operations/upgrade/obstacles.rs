@@ -249,7 +249,7 @@ mod tests {
             removed: 37,
         };
         let written = |count: usize| -> Vec<_> { (0..count).map(|i| format!("c{i}")).collect() };
-        let problem = |count| in_use(&api, &written(count)).seen;
+        let problem = |count| in_use(&api, &written(count)).problem;
         let used = "clients use servicecidrs of networking.k8s.io/v1beta1, which Kubernetes 1.37 does not serve";
         assert_eq!(problem(0), used);
         assert_eq!(problem(2), format!("{used}; written through it: c0, c1"));

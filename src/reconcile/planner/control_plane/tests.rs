@@ -37,7 +37,7 @@ fn a_member_may_be_down_only_if_the_others_are_a_quorum_of_all() {
     assert_eq!(missed(1, &[]), Ok(()));
 }
 
-/// MARK: Decisions follow from kubeadm's files, not from a marker that regent wrote.
+/// Decisions follow from kubeadm's files, not from a marker that regent wrote.
 #[test]
 fn an_interrupted_init_keeps_the_keys_and_the_data() {
     // `init` finished, but regent did not fetch the kubeconfig.
@@ -186,7 +186,6 @@ fn a_lost_node_cannot_come_back_with_its_data() {
     assert_eq!(actions(&plan, &observed), ["await API"]);
 }
 
-/// LOST-DISK
 #[test]
 fn a_node_that_lost_its_disk_joins_again() {
     let (plan, mut observed) = cluster(3, 2);

@@ -7,7 +7,7 @@ use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole};
 
 use super::model::{Data, Machine, Model, has_keys, restorable};
-use crate::observe::state::kubeadm::{KUBELET, whole};
+use crate::observe::state::kubeadm::{KUBELET, files_of_joined_node};
 
 /// A manual change or an accident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -221,7 +221,10 @@ fn cut(machine: &mut Machine) {
 /// Initialises another cluster on the node, with all of kubeadm's files and its own address as the endpoint.
 fn refound(machine: &mut Machine, node: &NodePlan, last_id: u64) {
     reset(machine);
-    machine.files = whole(node).into_iter().map(str::to_owned).collect();
+    machine.files = files_of_joined_node(node)
+        .into_iter()
+        .map(str::to_owned)
+        .collect();
     (machine.ca, machine.foreign, machine.kubelet) = (Some(last_id), true, true);
     (machine.founds, machine.server) = (node.has_member(), Some(node.address));
     machine.data = node.has_member().then_some(Data {

@@ -18,7 +18,7 @@ const OF_BACKUP: u64 = u64::MAX;
 
 impl Model {
     /// Runs an action, up to a scheduled kill.
-    pub(super) fn carry_out(&self, action: &Action) -> Result<(), ReconcileError> {
+    pub(super) fn run_until_killed(&self, action: &Action) -> Result<(), ReconcileError> {
         let (kill, before) = {
             let mut state = self.state.borrow_mut();
             if state.dead {
@@ -41,7 +41,9 @@ impl Model {
                 result
             }
             kill => {
-                let result = self.go(action, &stages).and_then(|()| self.whole(action));
+                let result = self
+                    .go(action, &stages)
+                    .and_then(|()| self.apply_atomically(action));
                 if kill.is_some() {
                     self.state.borrow_mut().dead = true;
                 }
@@ -99,7 +101,7 @@ impl Model {
     }
 
     /// Applies the actions that the model treats as atomic.
-    fn whole(&self, action: &Action) -> Result<(), ReconcileError> {
+    fn apply_atomically(&self, action: &Action) -> Result<(), ReconcileError> {
         if let Action::Await(node) = action {
             let left = std::mem::take(&mut self.machine(node).busy);
             // kubeadm's failure is ignored here: the next observation shows its result.
@@ -205,6 +207,7 @@ impl Model {
                     return Err(ReconcileError::Unhealthy {
                         after: std::time::Duration::ZERO,
                         checks: missing,
+                        failed_members: Vec::new(),
                     });
                 }
             }

@@ -75,7 +75,7 @@ fn what_the_owner_did_with_plain_kubeadm_stays() {
     set_ca(&mut observed, "s4", "another");
     let refused = next(&plan, Some(&plan), &observed);
     assert_eq!(refused.actions, []);
-    let problem = &refused.refusals[0].seen;
+    let problem = &refused.refusals[0].problem;
     assert_contains(problem, "s4 now belongs to another cluster");
 
     let mut observed = after_up(&hosts(None, &["1", "2", "3", "5"], &["4"]));
@@ -89,7 +89,11 @@ fn what_the_owner_did_with_plain_kubeadm_stays() {
     observed.domains.remove(&name("s5"));
     let refused = next(&plan, Some(&plan), &observed);
     assert_eq!(refused.actions, []);
-    assert!(refused.refusals[0].seen.contains("joined without regent"));
+    assert!(
+        refused.refusals[0]
+            .problem
+            .contains("joined without regent")
+    );
 }
 
 proptest! {

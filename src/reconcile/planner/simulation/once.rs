@@ -51,8 +51,8 @@ impl ReconcileTarget for Killed<'_> {
         self.model.begun()
     }
 
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
-        self.model.look().await
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
+        self.model.observe().await
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
@@ -65,7 +65,7 @@ impl ReconcileTarget for Killed<'_> {
                     node,
                 }]);
                 // A killed regent's result is never seen.
-                let _ = killed.carry_out(action);
+                let _ = killed.run_until_killed(action);
                 assert!(killed.revive());
                 self.kills.set(self.kills.get() + 1);
                 let state = Sha256::of(present(&killed.state.borrow()).as_bytes());
@@ -144,7 +144,7 @@ impl ReconcileTarget for CachedRun<'_> {
         self.model.begun()
     }
 
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
         let place = self.place();
         // A kill may still come.
         if self.model.state.borrow().kills.is_empty() {
@@ -155,7 +155,7 @@ impl ReconcileTarget for CachedRun<'_> {
             }
         }
         self.passed.borrow_mut().push(place);
-        self.model.look().await
+        self.model.observe().await
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {

@@ -15,7 +15,7 @@ use crate::observe::state::{
     ReconcileProgress,
 };
 use crate::observe::{MemberAnswers, merge_answers};
-use crate::{Action, Check, ReconcileError};
+use crate::{Action, CheckKind, ReconcileError};
 
 /// Every clock of the model.
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
@@ -165,7 +165,7 @@ impl ReconcileTarget for Model {
         }
     }
 
-    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+    async fn observe(&self) -> Result<ObservedState, ReconcileError> {
         if self.state.borrow().dead {
             return Err(dead());
         }
@@ -182,10 +182,9 @@ impl ReconcileTarget for Model {
                 }
                 Some(Some(ca)) => Kubeconfig::Usable { ca: ca.to_string() },
             },
-            checks: vec![Check {
-                name: "all",
-                missing: (!missing.is_empty()).then(|| missing.join("; ")),
-            }],
+            checks: vec![
+                CheckKind::Nodes.result((!missing.is_empty()).then(|| missing.join("; "))),
+            ],
             trusted: state.kubeconfig.flatten().map(|ca| ca.to_string()),
             saved: state.saved.clone(),
             ..ObservedState::default()
@@ -227,7 +226,7 @@ impl ReconcileTarget for Model {
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
-        self.carry_out(action)?;
+        self.run_until_killed(action)?;
         Ok(action.outcome())
     }
 }

@@ -23,7 +23,6 @@ pub fn is_host_part(name: &str) -> bool {
 
 impl NodeImage {
     /// Whether it has the Debian root file system that containers and virtual machines boot.
-    #[doc(hidden)]
     pub fn has_root(&self) -> bool {
         !self.root.file_name().unwrap_or_default().contains(MARKER)
     }
@@ -40,7 +39,6 @@ impl NodeImage {
     }
 
     /// Like [`host_part`](Self::host_part), with an error that says how to get a missing part.
-    #[doc(hidden)]
     pub fn require_host_part(
         &self,
         part: HostPart,
@@ -53,7 +51,6 @@ impl NodeImage {
     }
 
     /// The path of a binary that nodes have, such as `kubeadm` or `age`.
-    #[doc(hidden)]
     pub fn program(
         &self,
         name: &str,
@@ -76,7 +73,6 @@ impl NodeImage {
     }
 
     /// The path of a binary that runs on regent's own machine, such as `kube-apiserver`.
-    #[doc(hidden)]
     pub fn local_program(&self, name: &str) -> Option<Utf8PathBuf> {
         let built = self.binary(name).map(Utf8Path::to_owned);
         let in_part = || self.program(name, Architecture::Amd64).ok();
@@ -84,7 +80,6 @@ impl NodeImage {
     }
 
     /// The archive of the container image `reference`.
-    #[doc(hidden)]
     pub fn archive_for(&self, reference: &str, architecture: Architecture) -> Option<Utf8PathBuf> {
         let own = self.archive(reference);
         let own = own.filter(|_| architecture == Architecture::Amd64);
@@ -97,15 +92,13 @@ impl NodeImage {
     }
 
     /// Its version of Kubernetes, with which the name of its root ends.
-    #[doc(hidden)]
     pub fn version(&self) -> Option<KubernetesVersion> {
         KubernetesVersion::any(self.root.as_str().rsplit('-').next()?)
     }
 
     /// Adds what `other` has and this image lacks. Both must be of one version and source.
-    #[doc(hidden)]
     pub fn completed_by(&self, other: &Self) -> Self {
-        let frame = match self.has_root() || (self.is_there() && !other.has_root()) {
+        let frame = match self.has_root() || (self.is_in_store() && !other.has_root()) {
             true => self,
             false => other,
         };

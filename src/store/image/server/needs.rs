@@ -13,7 +13,6 @@ const LOCAL: Architecture = Architecture::Amd64;
 
 /// The host parts and images that the store must provide.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Needs {
     /// Whether the Debian root file system and containerd's directory are needed.
     pub root: bool,
@@ -118,7 +117,6 @@ impl Needs {
         self
     }
 
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         !self.root && self.parts.is_empty()
     }

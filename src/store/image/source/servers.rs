@@ -23,7 +23,7 @@ impl Request {
             [Source::Auto, image.source()].contains(&self.wanted)
                 && image.version() == Some(self.version)
         };
-        let is_usable = |it: &NodeImage| it.has_root() || (it.is_there() && is_wanted(it));
+        let is_usable = |it: &NodeImage| it.has_root() || (it.is_in_store() && is_wanted(it));
         let Some(image) = image.filter(is_usable) else {
             return self.resolve()?.realise();
         };

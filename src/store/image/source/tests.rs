@@ -309,7 +309,6 @@ fn auto_builds_only_if_upstream_cannot_be_reached() {
     }
 }
 
-/// OLD-GLIBC
 #[test]
 fn containerd_is_static_unless_a_mirror_or_a_pin_has_only_the_dynamic_build() {
     let whole = mirror(|_| None);
@@ -325,7 +324,6 @@ fn containerd_is_static_unless_a_mirror_or_a_pin_has_only_the_dynamic_build() {
     }
 }
 
-/// SLOW-LOOKUP
 #[test]
 fn auto_waits_for_a_slow_server() {
     let slow = mirror(|path| {
@@ -339,7 +337,7 @@ fn auto_waits_for_a_slow_server() {
     assert!(!resolved.unwrap().is_build());
 }
 
-/// HUB-LIMIT. The limit may be reached before the lookup, or after it.
+/// The limit may be reached before the lookup, or after it.
 #[test]
 fn auto_builds_an_add_on_whose_registry_limits_requests() {
     let plan = planned(|spec| spec.addons.metrics_server = true);

@@ -22,7 +22,10 @@ async fn assert_child_ends(directory: &TempDir) {
     let stat = format!("/proc/{}/stat", pid.trim());
     let wait = Wait::new(Duration::from_secs(5), Duration::from_millis(10));
     while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
-        assert!(wait.again().await, "process {pid} is still running");
+        assert!(
+            wait.pause_for_retry().await,
+            "process {pid} is still running"
+        );
     }
 }
 

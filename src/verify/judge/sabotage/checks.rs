@@ -7,8 +7,8 @@ use crate::checks::Line;
 use crate::checks::fixture::{FIRST_RECORD, add, definition, failing};
 use crate::fixture::{TempDir, assert_contains, assert_passes, evidence, judged, matrix_of};
 use crate::{
-    Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Verdict, brief, compare,
-    compared_with_checks, evaluate, is_bearable, judge, report, series,
+    Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Verdict, compare, evaluate,
+    format_regressions, judge, report, series, series_is_within_budget, short_summary,
 };
 
 /// The verdict of a run whose check `shop` is refused for this many milliseconds from the fault.
@@ -79,7 +79,7 @@ fn a_pass_says_if_only_the_revert_ended_the_outage() {
         });
         assert_eq!(verdict.verdict, Ruling::Pass);
         let note = "db: recovered only after the fault was reverted";
-        assert_eq!(brief(&verdict).contains(note), is_noted, "{ms}");
+        assert_eq!(short_summary(&verdict).contains(note), is_noted, "{ms}");
     }
 }
 
@@ -97,7 +97,7 @@ fn a_recovery_before_the_lost_worker_is_ready_is_not_due_to_the_revert() {
         verdict.recovery.pods_elsewhere_ms = Some(29_500.0);
         let heal = verdict.phases.heal.unwrap();
         verdict.phases.ready = Some(heal.after(Duration::from_secs(ready_s)));
-        let found = brief(&verdict).contains("recovered only after");
+        let found = short_summary(&verdict).contains("recovered only after");
         assert_eq!(found, is_noted, "{kind}, {ready_s}");
     }
 }
@@ -110,7 +110,7 @@ fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
     assert_eq!(unlimited.verdict, Ruling::Pass);
     assert_eq!((check.outage_ms, check.failed_share), (Some(110.0), 0.25));
     let note = "shop: some attempts failed over 14.80 s, 25 % in the worst 30 s";
-    assert_contains(&brief(&unlimited), note);
+    assert_contains(&short_summary(&unlimited), note);
     let limited = judged(|e| {
         add(e, "shop", "http", half);
         definition(e).failures = Some("20%".parse().unwrap());
@@ -190,7 +190,7 @@ fn an_interrupted_run_blames_no_check() {
     assert_eq!(verdict.verdict, Ruling::Void);
     assert_eq!(verdict.reasons, ["the run was interrupted"]);
     assert!(!only(&verdict).held);
-    assert!(!brief(&verdict).contains("could not run"));
+    assert!(!short_summary(&verdict).contains("could not run"));
     let lost = judged(|e| {
         ledger(e, lose_one);
         e.run.void("the run was interrupted");
@@ -231,7 +231,7 @@ fn a_ledger_reports_lost_records() {
     assert_eq!(kept.verdict, Ruling::Pass);
     let found = only(&kept).ledger.clone().unwrap();
     assert_eq!((found.indeterminate, found.indeterminate_stored), (10, 1));
-    assert!(brief(&kept).contains("cannot show a missing fsync"));
+    assert!(short_summary(&kept).contains("cannot show a missing fsync"));
 }
 
 #[test]
@@ -243,8 +243,8 @@ fn next_to_a_ledger_the_writes_of_the_api_are_named() {
     let page = std::fs::read_to_string(directory.join("report.html")).unwrap();
     assert!(page.contains("no acknowledged API write was lost"));
     assert!(page.contains("also covers the longest gap during healing"));
-    assert!(brief(&verdict).contains("acknowledged API writes lost"));
-    assert!(brief(&out_for(0)).contains("acknowledged writes lost"));
+    assert!(short_summary(&verdict).contains("acknowledged API writes lost"));
+    assert!(short_summary(&out_for(0)).contains("acknowledged writes lost"));
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn checks_appear_in_every_output_as_text() {
         let is_raw = text.contains("<b>") || text.contains("<x>") || text.contains('\u{1b}');
         assert!(!is_raw, "{file}");
     }
-    let text = brief(&verdict);
+    let text = short_summary(&verdict);
     assert_contains(
         &text,
         "lost power: check `<b>&|\\u{1b}[2J`: outage of 3.01 s",
@@ -324,7 +324,7 @@ fn a_baseline_shows_a_longer_outage_and_a_missing_check() {
     let (before, now) = (baseline(300), baseline(1500));
     assert!(before.worse_checks(&before, 1.0).is_empty());
     let worse = before.worse_checks(&now, 1.0);
-    let text = compared_with_checks(&[], &worse, 1.0);
+    let text = format_regressions(&[], &worse, 1.0);
     let expected = "worse than the baseline:\n  check shop: outage: 0.31 s → 1.51 s";
     assert!(text.starts_with(expected), "{text}");
     assert_eq!(serde_json::json!(worse)[0]["figure"], "check");
@@ -334,5 +334,5 @@ fn a_baseline_shows_a_longer_outage_and_a_missing_check() {
     assert!(renamed[0].contains("`shop` is in the baseline but no longer"));
     assert!(renamed[1].contains("`store` is not in the baseline"));
     let with = |ms| [vec![out_for(0); 4], vec![out_for(ms)]].concat();
-    assert!(is_bearable(&with(1900)) && !is_bearable(&with(2100)));
+    assert!(series_is_within_budget(&with(1900)) && !series_is_within_budget(&with(2100)));
 }

@@ -20,7 +20,7 @@ fn hang(evidence: &mut Evidence, seconds: u64) {
     }
 }
 
-/// HALF-OPEN. Only a fault that leaves half-open connections allows watches and requests to hang, and only until the client
+/// Only a fault that leaves half-open connections allows watches and requests to hang, and only until the client
 /// timeout.
 #[test]
 fn half_open_connections_may_hang_until_their_timeout() {

@@ -49,7 +49,7 @@ fn stalled(spoil: impl Fn(&mut Evidence), stalls: &[Range<u64>]) -> Verdict {
     })
 }
 
-/// BUSY-FAIL and BUSY-LOOPS. Each case has a stall that explains it, and one at another time or too short.
+/// Each case has a stall that explains it, and one at another time or too short.
 #[test]
 fn only_a_stall_at_the_same_time_explains_a_missed_budget() {
     let cases: [(&str, Spoil, _, _); 6] = [

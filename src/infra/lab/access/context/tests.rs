@@ -119,8 +119,8 @@ fn every_kubeconfig_follows_a_rotation_and_keeps_its_namespace() {
     assert!(refresh(&bench.paths, &Events::none()));
     for file in &files {
         assert_eq!(
-            kubernetes::trusted(&file.path),
-            kubernetes::trusted(&bench.paths.kubeconfig())
+            kubernetes::trusted_ca(&file.path),
+            kubernetes::trusted_ca(&bench.paths.kubeconfig())
         );
         assert_eq!(
             file.read().unwrap().get("context", "regent-demo"),

@@ -29,14 +29,12 @@ pub struct Installation {
     pub(super) parts: Vec<HostPart>,
     pub(super) settings: HostSettings,
     /// Whether the node imports its images in the background, once it is configured.
-    #[doc(hidden)]
     pub defers_images: bool,
     /// Called with the name of each step that is done.
     pub(super) after_step: fn(&NodeName, &str),
 }
 
 impl Installation {
-    #[doc(hidden)]
     pub fn new(
         (plan, node): (&Plan, &NodePlan),
         image: &NodeImage,

@@ -373,7 +373,6 @@ fn only_root_reads_an_adjusted_configuration() {
     assert_eq!(mode, "600\n");
 }
 
-/// HOST-TRUST.
 #[test]
 fn the_server_s_proxy_settings_are_found() {
     let server = Server::new();

@@ -210,7 +210,6 @@ async fn shell_works(shell: &str, to: &str) {
     );
 }
 
-/// LOGIN-NOISE.
 #[tokio::test]
 async fn bash_works_with_a_noisy_profile() {
     shell_works("bash", "server").await;
@@ -370,7 +369,6 @@ async fn a_failed_login_reports_its_cause_and_no_noise() {
     );
 }
 
-/// ROOT-KUBECONFIG.
 #[tokio::test]
 async fn root_s_own_kubeconfig_is_ignored() {
     let Some(setup) = Setup::new("bash", "server") else {

@@ -112,7 +112,6 @@ fn another_certificate_directory_is_archived_under_the_default_name() {
     assert_eq!(about["layout"], serde_json::json!(layout));
 }
 
-/// UPPERCASE-BACKUP
 #[test]
 fn a_backup_is_labelled_with_a_node_name() {
     let root = disk();
@@ -127,7 +126,6 @@ fn a_backup_is_labelled_with_a_node_name() {
     }
 }
 
-/// BACKUP-VERSION
 #[test]
 fn a_backup_has_the_version_of_the_control_plane() {
     let root = disk();

@@ -81,7 +81,11 @@ fn written(
 pub const ASIDE: &str = "/var/lib/regent/pki";
 
 /// Writes the same file as [`init`] with kubeadm's certificates in [`ASIDE`].
-pub fn aside(plan: &Plan, node: &NodePlan, secrets: &InitSecrets) -> Result<String, yaml::Error> {
+pub fn init_with_staged_certificates(
+    plan: &Plan,
+    node: &NodePlan,
+    secrets: &InitSecrets,
+) -> Result<String, yaml::Error> {
     let cluster = ClusterConfiguration {
         certificates_dir: Some(ASIDE.to_owned()),
         ..cluster(plan)

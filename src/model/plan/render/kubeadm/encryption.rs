@@ -47,7 +47,7 @@ impl SecretsKey {
     }
 
     /// Whether this is the `identity` provider.
-    pub fn is_plain(&self) -> bool {
+    pub fn is_unencrypted(&self) -> bool {
         self.name == PLAIN
     }
 
@@ -93,9 +93,9 @@ fn provider(name: impl ToString, keys: &[SecretsKey]) -> BTreeMap<String, Provid
 /// # Errors
 /// None that a caller could cause.
 pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, yaml::Error> {
-    let providers = keys.chunk_by(|one, next| !one.is_plain() && !next.is_plain());
+    let providers = keys.chunk_by(|one, next| !one.is_unencrypted() && !next.is_unencrypted());
     let providers = providers.map(|keys| match keys {
-        [key] if key.is_plain() => provider(PLAIN, &[]),
+        [key] if key.is_unencrypted() => provider(PLAIN, &[]),
         keys => provider(cipher, keys),
     });
     yaml::to_string(&EncryptionConfiguration {
@@ -115,7 +115,7 @@ pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, 
 ///
 /// # Errors
 /// When the text is not an encryption configuration.
-pub fn encryption_anew(
+pub fn encryption_with_new_key(
     text: &str,
     cipher: SecretsCipher,
     key: &SecretsKey,
@@ -198,7 +198,7 @@ mod tests {
             let text = format!(
                 "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources: [{{resources: [{resources}], providers: {providers}}}]"
             );
-            encryption_anew(&text, SecretsCipher::Aescbc, &key).unwrap()
+            encryption_with_new_key(&text, SecretsCipher::Aescbc, &key).unwrap()
         };
         let own = encryption(SecretsCipher::Aescbc, std::slice::from_ref(&key)).unwrap();
         let [both, alone] = anew("secrets");

@@ -9,8 +9,10 @@ mod volumes;
 
 pub use components::KUBELET_TIMERS;
 pub use config::{
-    ASIDE, DISCOVERY, aside, configuration, discovery, etcd_member, init, join, restored, sans,
-    upgrade_arguments,
+    ASIDE, DISCOVERY, configuration, discovery, etcd_member, init, init_with_staged_certificates,
+    join, restored, sans, upgrade_arguments,
 };
-pub use encryption::{SECRETS_KEY, SecretsKey, encryption, encryption_anew, encryption_keys};
+pub use encryption::{
+    SECRETS_KEY, SecretsKey, encryption, encryption_keys, encryption_with_new_key,
+};
 pub use secrets::{CertificateKey, InitSecrets, JoinSecrets, Token, TokenError};

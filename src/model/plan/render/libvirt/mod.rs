@@ -6,7 +6,6 @@ mod lxc;
 mod network;
 mod qemu;
 mod read;
-#[doc(hidden)]
 pub mod share;
 pub mod volume;
 

@@ -38,7 +38,6 @@ mod tests {
     use crate::fixture::planned;
     use crate::plan::render::libvirt::network_tag;
 
-    /// FOREIGN
     #[test]
     fn a_network_carries_the_id_of_its_lab() {
         let plan = planned(|_| {});

@@ -43,7 +43,7 @@ impl Server {
     fn upgrade_to(&self, version: &str) {
         self.install("lent", version);
         let arguments = ["lent", "hashes"].map(|it| self.root.join(it));
-        let script = os::SCRIPT.to_owned() + &STAGE.with(arguments) + &ACTIVATE.plain();
+        let script = os::SCRIPT.to_owned() + &STAGE.with_arguments(arguments) + &ACTIVATE.plain();
         let output = self.run(&script);
         assert!(output.status.success(), "{output:?}");
     }
@@ -62,7 +62,7 @@ impl Server {
     }
 }
 
-/// NO-DPKG: Runs the real scripts without dpkg, as on the RHEL family.
+/// Runs the real scripts without dpkg, as on the RHEL family.
 #[test]
 fn binaries_are_replaced_without_dpkg() {
     let server = Server::new("rocky");
@@ -104,7 +104,7 @@ fn binaries_of_regents_own_packages_are_not_saved() {
     let script = format!(
         "{}{record}\n{}",
         os::SCRIPT,
-        STAGE.with(["lent", "recorded"])
+        STAGE.with_arguments(["lent", "recorded"])
     );
     let output = server.run(&script);
     assert_eq!(output.stdout, b"claim kubectl\n", "{output:?}");
@@ -139,7 +139,7 @@ fn a_trial_kubelet_lacks_the_flag_that_the_upgrade_removes() {
     let root = scratch.path().canonicalize().unwrap();
     let flags = root.join("flags");
     fs::write(&flags, FLAGS).unwrap();
-    let trial = TRY.with(["kubelet", "none", flags.to_str().unwrap()]);
+    let trial = TRY.with_arguments(["kubelet", "none", flags.to_str().unwrap()]);
     // dash allows no hyphen in a function's name.
     let mut shell = Command::new("bash");
     shell.args(["-euc", &format!("{SYSTEMD}\n{trial}")]);

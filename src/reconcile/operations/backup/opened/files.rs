@@ -6,7 +6,7 @@ use regent_model::certificate;
 use regent_model::config::layout::CONTROL_PLANE_PROGRAMS;
 use regent_model::config::{KubernetesVersion, SECRETS_FLAG};
 use regent_model::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
-use regent_model::plan::{Layout, Plan, is_plain};
+use regent_model::plan::{Layout, Plan, has_only_normal_components};
 
 use crate::actions::control_plane::key_or_certificate;
 use crate::actions::control_plane_files::custom_pki_files;
@@ -37,8 +37,10 @@ impl Files {
     /// The non-empty files, with their absolute paths.
     fn all(&self) -> impl Iterator<Item = (Utf8PathBuf, &Vec<u8>)> {
         let all = self.0.iter();
-        all.filter(|(name, content)| is_plain(name.as_ref()) && !content.is_empty())
-            .map(|(name, content)| (Utf8Path::new("/etc").join(name), content))
+        all.filter(|(name, content)| {
+            has_only_normal_components(name.as_ref()) && !content.is_empty()
+        })
+        .map(|(name, content)| (Utf8Path::new("/etc").join(name), content))
     }
 
     fn get(&self, path: &str) -> Option<&Vec<u8>> {
@@ -147,7 +149,8 @@ impl Files {
             places.push(Utf8Path::new("/etc").join(REGISTRIES));
         }
         let is_needed = |path: &Utf8Path| {
-            places.iter().any(|place| path.starts_with(place)) && !layout.is_kubeadms(path)
+            places.iter().any(|place| path.starts_with(place))
+                && !layout.is_kubeadm_credential(path)
         };
         let custom = custom_pki_files(layout, args).into_iter();
         let custom = custom.flat_map(|path| {

@@ -161,7 +161,6 @@ fn damaged_or_foreign_backup_is_refused() {
     assert!(read(&cut[..cut.len() / 2]).is_err());
 }
 
-/// UPPERCASE-BACKUP
 #[test]
 fn a_backup_opens_whatever_the_host_name() {
     for (host, node) in [

@@ -32,7 +32,7 @@ fn host_parts_from_upstream_need_neither_go_nor_debian() {
     let request = project.request(Source::Upstream, mirror.base());
     let request = request.needing(needs(&DOWNLOADED, Architecture::Amd64));
     let image = request.complete(None).unwrap();
-    assert!(image.is_there() && !image.has_root());
+    assert!(image.is_in_store() && !image.has_root());
     assert_eq!(image.source(), Source::Upstream);
     assert_eq!(image.version(), Some(KubernetesVersion::default()));
     let listed = |part| files(image.host_part(part, Architecture::Amd64).unwrap()).join(" ");

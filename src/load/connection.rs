@@ -26,7 +26,7 @@ const MAX_ANSWER: usize = 16 << 20;
 const OPEN: u64 = 8192;
 
 /// Raises the soft open-file limit to `OPEN`, or to the hard limit if that is lower.
-pub(crate) fn make_room() {
+pub(crate) fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let room = limit.maximum.map_or(OPEN, |most| most.min(OPEN));
     if limit.current.is_some_and(|now| now < room) {

@@ -11,7 +11,6 @@ use crate::clock::Moment;
 use crate::connection::request;
 use crate::history::Stored;
 use crate::kinds::Object;
-use crate::node_time;
 use crate::pages::Page;
 
 /// The page size. Two other objects sort before the registers, so the registers span two pages.

@@ -9,7 +9,6 @@ use rustls::pki_types::CertificateDer;
 
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
-use crate::node_time;
 
 /// Maps each API server's certificate to the server's index.
 pub(crate) type Known = HashMap<CertificateDer<'static>, usize>;

@@ -2,6 +2,7 @@
 //!
 //! Every duration that concerns a node is written in the nodes' time, and converted here when it is waited for. The
 //! factor belongs to the thread, like the lab's network namespace, and is set together with it.
+//! Use these functions instead of tokio's for anything on a node.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -45,4 +46,27 @@ pub fn sleep(span: Duration) -> Sleep {
 /// Limits `future` to a span of the nodes' time.
 pub fn timeout<F: IntoFuture>(limit: Duration, future: F) -> Timeout<F::IntoFuture> {
     tokio::time::timeout(on_host(limit), future)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_lasts_longer_in_slowed_time() {
+        let waited = |limit| {
+            timeout(
+                Duration::from_millis(limit),
+                tokio::time::sleep(Duration::from_millis(100)),
+            )
+        };
+        enter(30);
+        assert!(waited(20).await.is_ok());
+        enter(1);
+        assert!(
+            timeout(Duration::from_millis(20), std::future::pending::<()>())
+                .await
+                .is_err()
+        );
+    }
 }

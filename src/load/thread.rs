@@ -16,15 +16,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::burst::{Burst, samples_per};
 use crate::clock::{Clock, Moment};
-use crate::connection::{Connection, make_room};
+use crate::connection::{Connection, raise_open_file_limit};
 use crate::cover::{self, Known, Server};
 use crate::endpoint::Endpoint;
 use crate::history::fate;
 use crate::history::{Covered, History, Write};
 use crate::kinds::Clients;
-use crate::node_time;
 use crate::pool::{FOR_EACH, Pool, Trace};
-use crate::priority::{cpu_time, go_first};
+use crate::priority::{cpu_time, take_real_time_priority};
 use crate::rate::Load;
 use crate::register::Registers;
 use crate::sample::{Outcome, Probe, Sample};
@@ -83,7 +82,6 @@ pub struct Recording {
 
 /// Why the probes could not run.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProbesError {
     /// The thread or its runtime could not be created.
     #[error("cannot start the probes' thread")]
@@ -119,7 +117,7 @@ impl Probes {
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
     {
-        make_room();
+        raise_open_file_limit();
         let stop = CancellationToken::new();
         let counts = Arc::new(Counts::default());
         let (started, starting) = oneshot::channel();
@@ -128,7 +126,7 @@ impl Probes {
         let thread = std::thread::Builder::new()
             .name("probes".to_owned())
             .spawn(move || {
-                go_first();
+                take_real_time_priority();
                 let runtime = enter()
                     .map_err(|error| ProbesError::Network(error.into()))
                     .and_then(|()| {

@@ -21,7 +21,7 @@ pub struct Endpoint {
     /// The name that the server's certificate must be valid for.
     name: ServerName<'static>,
     pub(crate) tls: Arc<ClientConfig>,
-    /// The last connection that got a successful response. Set only by [`keeping`](Self::keeping).
+    /// The last connection that got a successful response. Set only by [`with_connection_reuse`](Self::with_connection_reuse).
     pub(crate) kept: Option<Arc<Mutex<Option<Connection>>>>,
     /// Labels for every object that is written through this endpoint.
     labels: Arc<BTreeMap<String, String>>,
@@ -29,7 +29,6 @@ pub struct Endpoint {
 
 /// Why an endpoint could not be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EndpointError {
     /// A certificate or key is not valid PEM.
     #[error("{what} is no PEM")]
@@ -89,11 +88,11 @@ impl Endpoint {
         name: &str,
         tls: ClientConfig,
     ) -> Result<Self, EndpointError> {
-        Self::of(address, by_address(address), tls).called(name)
+        Self::of(address, by_address(address), tls).with_server_name(name)
     }
 
     /// Returns this endpoint with the server's certificate checked against `name` instead of the address.
-    pub fn called(self, name: &str) -> Result<Self, EndpointError> {
+    pub fn with_server_name(self, name: &str) -> Result<Self, EndpointError> {
         let wrong = |_| EndpointError::Name(name.to_owned());
         let name = ServerName::try_from(name.to_owned()).map_err(wrong)?;
         Ok(Self { name, ..self })
@@ -134,7 +133,7 @@ impl Endpoint {
     /// [`send`](crate::send) keep a connection while its responses are successful. If it has closed, they retry once on
     /// a new connection.
     #[must_use]
-    pub fn keeping(&self) -> Self {
+    pub fn with_connection_reuse(&self) -> Self {
         Self {
             kept: Some(Arc::default()),
             ..self.clone()

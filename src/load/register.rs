@@ -19,7 +19,6 @@ use crate::connection::{Answer as Reply, request};
 use crate::endpoint::Endpoint;
 use crate::history::{Fate, fate};
 use crate::kinds::{Clients, Object};
-use crate::node_time;
 use crate::pool::Pool;
 use crate::sample::Outcome;
 

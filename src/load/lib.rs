@@ -14,7 +14,6 @@ mod endpoint;
 pub mod forwards;
 pub mod history;
 mod kinds;
-pub mod node_time;
 mod pages;
 mod pool;
 mod priority;

@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// same few cores. The thread uses a few percent of one core. A nice value would have no effect where each session is
 /// its own scheduling group (`CONFIG_SCHED_AUTOGROUP`). Without the privilege or without `chrt` (util-linux) the run is
 /// still valid: samples may start later, and that delay is recorded.
-pub(crate) fn go_first() {
+pub(crate) fn take_real_time_priority() {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     let _ = Command::new("chrt")
         .args(["--rr", "--pid", "1", &thread])

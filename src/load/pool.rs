@@ -10,7 +10,6 @@ use rustls::pki_types::CertificateDer;
 
 use crate::connection::{Answer, Connection, Failure};
 use crate::endpoint::Endpoint;
-use crate::node_time;
 use crate::sample::Outcome;
 
 /// The number of connections to open per API server: `KEPT` for each of the four pools, and one for a watch.

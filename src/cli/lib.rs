@@ -1,6 +1,6 @@
 //! The command line, with one file per subcommand. Only this layer prints.
 //!
-//! A command parses its arguments, calls one use case in [`crate::ops`], and prints the result. [`args`] defines the
+//! A command parses its arguments, calls one use case in [`regent_ops`], and prints the result. [`args`] defines the
 //! options, [`context`] holds what commands share, [`show`] displays events, and [`failure`] maps errors to exit codes
 //! and hints.
 

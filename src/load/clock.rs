@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node_time;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +24,6 @@ impl Moment {
     }
 
     /// Returns the point `span` earlier, or the epoch.
-    #[doc(hidden)]
     pub fn before(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(micros(span)))
     }
@@ -97,4 +95,21 @@ pub fn micros(span: Duration) -> u64 {
 /// Converts to milliseconds, rounded to 0.1 ms. Anything finer is scheduler noise.
 pub fn millis(span: Duration) -> f64 {
     (span.as_secs_f64() * 1e4).round() / 10.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_measured_in_the_nodes_time() {
+        node_time::enter(20);
+        let clock = Clock::start();
+        node_time::enter(1);
+        let (epoch, minute) = (clock.instant(Moment(0)), Duration::from_secs(60));
+        let three_seconds = Moment(3_000_000);
+        assert_eq!(clock.at(epoch + minute), three_seconds);
+        assert_eq!(clock.at_wall(clock.wall() + minute), three_seconds);
+        assert_eq!(clock.instant(three_seconds), epoch + minute);
+    }
 }

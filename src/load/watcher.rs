@@ -14,7 +14,6 @@ use crate::connection::{Connection, get, request};
 use crate::endpoint::Endpoint;
 use crate::history::{Delivery, How, Interruption};
 use crate::kinds::Object;
-use crate::node_time;
 use crate::pages::{Page, first_page};
 use crate::sample::Outcome;
 
