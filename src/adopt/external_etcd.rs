@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use regent_model::config::EtcdEndpoint;
 use regent_model::config::layout::ETCD_PORT;
+use regent_model::url;
 use serde_json::{Value, json};
 
 use super::limits::Limit;
@@ -50,10 +51,8 @@ impl Cluster {
     /// Resolves the URLs. A loopback address stands for every control-plane node.
     fn etcd_addresses(&self, urls: &[&str], members: &[Member]) -> Vec<SocketAddrV4> {
         let mut all = Vec::new();
-        for url in urls {
-            let place = url.split_once("://").map_or(*url, |(_, place)| place);
-            let place = place.trim_end_matches('/');
-            let (host, port) = place.split_once(':').unwrap_or((place, ""));
+        for url in urls.iter().filter_map(|text| url::parse_server(text)) {
+            let host = url::host(&url);
             let address = host.parse().ok().or(self.etcd_hosts.get(host).copied());
             let addresses: Vec<Ipv4Addr> = match address {
                 Some(address) if Ipv4Addr::is_loopback(&address) => {
@@ -63,7 +62,7 @@ impl Cluster {
                 address => address.into_iter().collect(),
             };
             for address in addresses {
-                let member = SocketAddrV4::new(address, port.parse().unwrap_or(ETCD_PORT));
+                let member = SocketAddrV4::new(address, url.port().unwrap_or(ETCD_PORT));
                 if !all.contains(&member) {
                     all.push(member);
                 }

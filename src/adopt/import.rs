@@ -74,12 +74,11 @@ impl Input {
         if bytes.len() as u64 > MAX_BYTES {
             return Err(ImportError::TooLarge(path.to_owned()));
         }
-        let text = config::text(bytes, path.as_str());
+        let text = config::text(&bytes, path.as_str());
         Self::parse(path, &text.map_err(|it| ImportError::Invalid(it.into()))?)
     }
 
     fn parse(path: &Utf8Path, text: &str) -> Result<Self, ImportError> {
-        let text = text.trim_start_matches('\u{feff}');
         let text = &text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = text.lines().map(str::trim);
         if lines.all(|line| line.is_empty() || line.starts_with('#')) {

@@ -60,8 +60,7 @@ impl StopRequest {
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let hang_up = match is_ignored(&status, SignalKind::hangup()) {
+        let hang_up = match is_ignored(SignalKind::hangup()) {
             true => None,
             false => Some(signal(SignalKind::hangup())?),
         };
@@ -100,22 +99,16 @@ fn has_no_reader(output: BorrowedFd<'_>) -> bool {
     answered > 0 && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Whether the text of `/proc/PID/stat` shows the process in its terminal's foreground group.
-fn is_in_foreground(stat: &str) -> bool {
-    // The fields after the program's name: state, parent, group, session, terminal, foreground group.
-    let (_, rest) = stat.rsplit_once(')').unwrap_or_default();
-    let mut fields = rest.split_whitespace().skip(2);
-    let (own, foreground) = (fields.next(), fields.nth(2));
-    own.is_some() && own == foreground
+/// Whether this process is in its terminal's foreground group.
+fn is_in_foreground() -> bool {
+    let stat = procfs::process::Process::myself().and_then(|own| own.stat());
+    stat.is_ok_and(|stat| stat.pgrp == stat.tpgid)
 }
 
-/// Whether the text of `/proc/PID/status` says that the process ignores a signal.
-fn is_ignored(status: &str, kind: SignalKind) -> bool {
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (kind.as_raw_value() - 1) & 1 == 1)
+/// Whether this process ignores a signal.
+fn is_ignored(kind: SignalKind) -> bool {
+    let status = procfs::process::Process::myself().and_then(|own| own.status());
+    status.is_ok_and(|status| status.sigign >> (kind.as_raw_value() - 1) & 1 == 1)
 }
 
 /// Installs the handlers, and returns the token that the first signal cancels. Prints a message then, unless `quiet`.
@@ -150,8 +143,7 @@ async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
     loop {
         let request = signals.next().await;
         if let Some(program) = PROGRAM.get() {
-            let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-            if let Some(signal) = request.to_forward(is_in_foreground(&stat)) {
+            if let Some(signal) = request.to_forward(is_in_foreground()) {
                 // This fails if the child has exited, and then this process exits too.
                 let _ = process::kill_process(*program, signal);
             }
@@ -221,15 +213,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sighup_is_handled_unless_the_parent_ignores_it() {
-        let status =
-            |mask: &str| format!("Name:\tregent\nSigBlk:\t0\nSigIgn:\t{mask}\nSigCgt:\t0\n");
-        let hang_up = SignalKind::hangup();
-        assert!(is_ignored(&status("0000000000000001"), hang_up));
-        assert!(is_ignored(&status("0000000000001003"), hang_up));
-        assert!(!is_ignored(&status("0000000000001000"), hang_up));
-        assert!(is_ignored(&status("0000000000001000"), SignalKind::pipe()));
-        assert!(!is_ignored("", hang_up));
+    fn only_an_ignored_signal_counts_as_ignored() {
+        // Every Rust program ignores SIGPIPE, and none can ignore SIGKILL.
+        assert!(is_ignored(SignalKind::pipe()));
+        assert!(!is_ignored(SignalKind::from_raw(
+            process::Signal::KILL.as_raw()
+        )));
     }
 
     /// A forwarded keyboard signal would reach a child in the foreground twice.
@@ -250,15 +239,6 @@ mod tests {
             [None, Some(terminate), Some(hang_up), None]
         );
         assert_eq!(forwarded(false)[0], Some(process::Signal::INT));
-        for (stat, in_foreground) in [
-            ("9 (regent) S 1 9 7 34816 9 4194304", true),
-            ("9 (a) S (b) S 1 9 7 34816 9 4194304", true),
-            ("9 (regent) S 1 9 7 34816 8 4194304", false),
-            ("9 (regent) S 1 9 7 0 -1 4194304", false),
-            ("", false),
-        ] {
-            assert_eq!(is_in_foreground(stat), in_foreground, "{stat}");
-        }
     }
 
     #[test]

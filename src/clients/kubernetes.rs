@@ -18,6 +18,7 @@ mod inventory;
 mod kubeconfig;
 mod labels;
 mod lease;
+mod load_endpoint;
 mod node_metadata;
 mod object;
 mod pages;
@@ -61,6 +62,7 @@ pub use kubeconfig::{
 };
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
+pub use load_endpoint::{LoadEndpointError, load_endpoint};
 pub use node_metadata::JOINING;
 pub use peers::Peers;
 pub use pinned_clients::PinnedClient;

@@ -15,5 +15,6 @@ pub mod sha256;
 #[cfg(test)]
 mod testing;
 pub mod text;
+pub mod url;
 pub mod wait;
 pub mod xml;

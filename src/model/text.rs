@@ -1,4 +1,43 @@
-//! Makes text from a cluster or a command fit to print, and stores values as text.
+//! Decodes files, makes text from a cluster or a command fit to print, and stores values as text.
+
+/// Bytes that are no text. Its messages quote none of them, because they may be a secret.
+#[derive(derive_more::Debug, thiserror::Error)]
+#[debug("NotText")]
+#[error("it is not UTF-8")]
+pub struct NotText {
+    /// The text, with U+FFFD for each invalid sequence.
+    pub readable: String,
+    /// The offset of the first U+FFFD in it.
+    pub offset: usize,
+}
+
+impl From<NotText> for std::io::Error {
+    fn from(error: NotText) -> Self {
+        Self::new(std::io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// Decodes a file as editors save it: as UTF-8, or as its byte order mark says. The mark is no part of the text.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    match has_errors {
+        false => Ok(text.into_owned()),
+        true => Err(NotText {
+            offset: text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default(),
+            readable: text.into_owned(),
+        }),
+    }
+}
+
+/// Like [`decode`], with U+FFFD for each invalid sequence.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
+}
+
+/// Reads a text file that a user may have edited. See [`decode`].
+pub fn read_to_string(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
+    Ok(decode(&std::fs::read(path)?)?)
+}
 
 /// Returns `text` as one line of at most `max_chars` characters that a terminal only displays. Line breaks and tabs
 /// become spaces. Other control characters, bidirectional controls and invisible characters become escapes such as
@@ -89,6 +128,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_file_from_windows_has_the_same_text() {
+        let text = "name: größe\n";
+        let marked = format!("\u{feff}{text}");
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        for bytes in [text.as_bytes(), marked.as_bytes(), &utf16] {
+            assert_eq!(decode(bytes).unwrap(), text);
+        }
+        assert_eq!(decode(b"caf\xe9 \xe9").unwrap_err().offset, 3);
+    }
 
     #[test]
     fn control_characters_are_shown_and_long_text_is_cut() {

@@ -121,7 +121,7 @@ impl ClusterFile {
         overrides: &Overrides,
         whole: bool,
     ) -> Result<Self, ClusterFileError> {
-        let text = config::text(bytes(path)?, path.as_str()).map_err(ClusterFileError::Wrong)?;
+        let text = config::text(&bytes(path)?, path.as_str()).map_err(ClusterFileError::Wrong)?;
         let loaded = config::load_with(&text, path.as_str(), machine, overrides);
         let mut loaded = loaded.map_err(ClusterFileError::Wrong)?;
         mounts::resolve(&mut loaded.spec.mounts, path);
@@ -203,7 +203,7 @@ pub struct Head {
 /// When the file cannot be read, or has no valid name.
 pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     let bytes = bytes(path)?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = regent_model::text::decode_lossy(&bytes);
     let name = match &*top_level_values(&text, "name") {
         [name] if let Ok(name) = name.parse() => name,
         _ => {

@@ -1,6 +1,6 @@
 //! An HTTP client for files with a known hash: logins, redirects, retries with back-off, and resumption.
 
-mod agent;
+mod client;
 mod error;
 mod login;
 mod request;
@@ -8,15 +8,18 @@ mod retry;
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
+use std::mem::ManuallyDrop;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use ureq::http::Response;
+use reqwest::Method;
+use reqwest::blocking::{Client, Response};
 
-pub(super) use self::agent::{USER_AGENT, certificates_in};
+pub(super) use self::client::{Proxies, USER_AGENT, certificates_in};
 pub use self::error::DownloadError;
 use self::login::Netrc;
 pub(super) use self::login::without_login;
 use self::request::header;
+pub(super) use self::request::root_cause;
 use self::retry::Failure;
 pub(super) use self::retry::Retries;
 use super::{FileError, Sha256, at, remove};
@@ -38,7 +41,8 @@ pub(super) struct Expected {
 /// A blocking HTTP client. It uses the proxy variables, except for loopback addresses.
 #[derive(Debug)]
 pub(super) struct Http {
-    agent: ureq::Agent,
+    /// Dropping it would wait for a DNS lookup that hangs. A command creates only a few.
+    client: ManuallyDrop<Client>,
     retries: Retries,
     netrc: Netrc,
 }
@@ -47,7 +51,7 @@ impl Http {
     /// Creates a client that trusts the host's CAs and those in `ca_file`, and has the logins of the user's netrc file.
     pub(super) fn new(retries: Retries, ca_file: Option<&Utf8Path>) -> Result<Self, DownloadError> {
         Ok(Self {
-            agent: agent::new(retries, ca_file)?,
+            client: ManuallyDrop::new(client::new(retries, ca_file)?),
             retries,
             netrc: Netrc::of_this_user()?,
         })
@@ -56,18 +60,17 @@ impl Http {
     /// Downloads a small text.
     pub(super) fn text(&self, url: &str) -> Result<String, DownloadError> {
         let bytes = self.document(url, TEXT_LIMIT)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(regent_model::text::decode_lossy(&bytes))
     }
 
     /// Downloads at most `limit` bytes into memory.
     pub(super) fn document(&self, url: &str, limit: u64) -> Result<Vec<u8>, DownloadError> {
         let once = || {
-            let mut response = self.request("GET", url, 0)?;
-            check_size(url, response.body().content_length().unwrap_or(0), limit)?;
+            let response = self.request(Method::GET, url, 0)?;
+            check_size(url, response.content_length().unwrap_or(0), limit)?;
             let mut bytes = Vec::new();
-            let mut body = response.body_mut().as_reader().take(limit + 1);
-            let read = body.read_to_end(&mut bytes);
-            read.map_err(|error| Failure::Cut(error.to_string()))?;
+            let read = response.take(limit + 1).read_to_end(&mut bytes);
+            read.map_err(|error| Failure::Cut(root_cause(&error)))?;
             check_size(url, bytes.len() as u64, limit)?;
             Ok(bytes)
         };
@@ -77,7 +80,7 @@ impl Http {
     /// Checks with a HEAD request that the server has a file.
     pub(super) fn head(&self, url: &str) -> Result<(), DownloadError> {
         self.retries
-            .run(url, || 0, || self.request("HEAD", url, 0).map(drop))
+            .run(url, || 0, || self.request(Method::HEAD, url, 0).map(drop))
     }
 
     /// Completes the file `part`, which may hold the start of an earlier download, and checks its hash. An interrupted
@@ -126,7 +129,7 @@ impl Http {
         start: u64,
         progress: &dyn Fn(u64, Option<u64>),
     ) -> Result<(), Failure> {
-        let mut response = self.request("GET", url, start)?;
+        let mut response = self.request(Method::GET, url, start)?;
         let mut done = match response.status().as_u16() {
             // Nothing follows `start`. The hash shows whether the file is complete.
             416 => return Ok(()),
@@ -137,19 +140,21 @@ impl Http {
             }
             _ => 0,
         };
-        let length = response.body().content_length();
+        let length = response.content_length();
         let total = length.map(|length| done.saturating_add(length));
         check_size(url, total.unwrap_or(0), limit)?;
         let file = File::options().create(true).append(true).open(part);
         let mut file = file.map_err(at(part))?;
         file.set_len(done).map_err(at(part))?;
-        let mut body = response.body_mut().as_reader();
         let (mut buffer, mut reported) = (vec![0; 1 << 17], done);
         loop {
-            let count = body.read(&mut buffer).map_err(|error| {
+            let count = response.read(&mut buffer).map_err(|error| {
                 let total = total.map(|total| format!(" of {total}"));
                 let total = total.unwrap_or_default();
-                Failure::Cut(format!("it ended after {done}{total} bytes ({error})"))
+                Failure::Cut(format!(
+                    "it ended after {done}{total} bytes ({})",
+                    root_cause(&error)
+                ))
             })?;
             if count == 0 {
                 progress(done, Some(done));
@@ -191,11 +196,8 @@ fn check_size(url: &str, size: u64, limit: u64) -> Result<(), DownloadError> {
     }
 }
 
-/// The start of the reason for a tunnel that the proxy did not open.
-pub(super) const PROXY_REFUSED: &str = "the proxy refused the connection";
-
 /// Returns the first byte of `Content-Range: bytes FIRST-LAST/TOTAL`.
-fn range_start(response: &Response<ureq::Body>) -> Option<u64> {
+fn range_start(response: &Response) -> Option<u64> {
     let range = header(response, "content-range")?.strip_prefix("bytes ")?;
     range.split_once('-')?.0.parse().ok()
 }

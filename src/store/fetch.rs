@@ -7,7 +7,7 @@ use std::thread;
 use camino::Utf8Path;
 use regent_model::event::{Event, Events, chain};
 
-use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries, without_login};
+use super::download::{DownloadError, Expected, Http, Retries, without_login};
 use super::error::FetchError;
 use super::schedule::join_all;
 use super::snapshot::{LocateError, SnapshotArchive};
@@ -157,7 +157,7 @@ impl Fetcher {
             return Ok(Some("the snapshot archive is turned off".to_owned()));
         };
         let name = format!("the snapshot archive {}", without_login(archive.base()));
-        let get = |url: &str| through_proxy(url, |url| self.http.document(url, DOCUMENT_LIMIT));
+        let get = |url: &str| self.http.document(url, DOCUMENT_LIMIT);
         let trouble = match archive.locate(&download.file, &get) {
             Err(LocateError::Download(DownloadError::Unreachable { reason, .. })) => Some(reason),
             Err(error) => Some(chain(&error)),
@@ -182,7 +182,7 @@ impl Fetcher {
     fn is_offered(&self, file: &str) -> Result<bool, FetchError> {
         let mut last = None;
         for base in self.mirrors.bases() {
-            match through_proxy(&format!("{base}/{file}"), |url| self.http.head(url)) {
+            match self.http.head(&format!("{base}/{file}")) {
                 Ok(()) => return Ok(true),
                 Err(DownloadError::NotFound { .. }) => {}
                 Err(error) => last = Some(trouble(error)),
@@ -214,24 +214,8 @@ impl Fetcher {
             progress.remove(counted.replace(done));
             progress.add(done);
         };
-        let result = through_proxy(url, |url| self.http.file(url, expected, out, &count));
+        let result = self.http.file(url, expected, out, &count);
         result.inspect_err(|_| progress.remove(counted.get()))
-    }
-}
-
-/// Sends a request. `ureq` tunnels through proxies, which usually allow only port 443, so a refused request is repeated
-/// on that port. The hash is checked either way.
-fn through_proxy<T>(
-    url: &str,
-    request: impl Fn(&str) -> Result<T, DownloadError>,
-) -> Result<T, DownloadError> {
-    match (request(url), url.strip_prefix("http://")) {
-        (Err(DownloadError::Unreachable { reason, .. }), Some(rest))
-            if reason.starts_with(PROXY_REFUSED) =>
-        {
-            request(&format!("https://{rest}"))
-        }
-        (result, _) => result,
     }
 }
 

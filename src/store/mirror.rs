@@ -163,7 +163,7 @@ mod tests {
         if program::find("mmdebstrap").is_none() {
             return regent_testing::skipped::because("mmdebstrap is not installed");
         }
-        assert!(default_mirror().is_some_and(|url| url.parse::<ureq::http::Uri>().is_ok()));
+        assert!(default_mirror().is_some_and(|url| url.parse::<reqwest::Url>().is_ok()));
     }
 
     #[test]

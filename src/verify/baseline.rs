@@ -184,10 +184,11 @@ impl Baseline {
 
     /// Reads a baseline, and checks that `runs` runs of `scenario` can be compared with it.
     pub fn read(path: &Utf8Path, scenario: &str, runs: usize) -> Result<Self, BaselineError> {
-        let text = std::fs::read_to_string(path).map_err(|source| BaselineError::File {
-            path: path.to_owned(),
-            source,
-        })?;
+        let text =
+            regent_model::text::read_to_string(path).map_err(|source| BaselineError::File {
+                path: path.to_owned(),
+                source,
+            })?;
         let found: Self = FORMAT
             .parse(text.as_bytes())
             .map_err(|error| BaselineError::Format {

@@ -8,7 +8,6 @@ use regent_reconcile::ReconcileError;
 use super::api::ApiError;
 use super::etcd::EtcdError;
 use super::evidence::EvidenceError;
-use super::kubeconfig::KubeconfigError;
 
 /// Why a run produced no verdict.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +26,7 @@ pub enum VerifyError {
     },
     /// The kubeconfig gives no usable control plane endpoint.
     #[error("cannot connect to the control plane endpoint")]
-    Endpoint(#[from] KubeconfigError),
+    Endpoint(#[from] regent_clients::kubernetes::LoadEndpointError),
     /// No control-plane node is a member of the cluster.
     #[error("cannot find a control-plane node to query")]
     Reconcile(#[from] ReconcileError),

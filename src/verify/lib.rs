@@ -23,7 +23,6 @@ mod host;
 mod in_cluster_probes;
 mod inject;
 mod judge;
-mod kubeconfig;
 mod ledger;
 mod left;
 #[cfg(test)]
@@ -72,7 +71,6 @@ pub use evidence::{
 pub use fsync::risk as fsync_risk;
 pub use in_cluster_probes::{Dependency, Question};
 pub use judge::{ReasonKind, judge};
-pub use kubeconfig::KubeconfigError;
 pub use ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
 pub use left::{LeftError, reopen};
 pub use matrix::{

@@ -50,7 +50,7 @@ use super::subject::subject;
 use super::timers::NodeTimers;
 use super::verdict::Verdict;
 use super::workload_impact::{Watches, WorkloadBudgets};
-use super::{kubeconfig, left, workload};
+use super::{left, workload};
 
 /// The request timeout of observers and checks. It exceeds any outage budget, and is far shorter than a run's phases.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -181,7 +181,7 @@ impl<'a> Run<'a> {
             source,
         })?;
         let planned = SocketAddr::from(site.plan.endpoint());
-        let endpoint = kubeconfig::endpoint(&text, planned)?;
+        let endpoint = regent_clients::kubernetes::load_endpoint(&text, planned)?;
         let endpoint = endpoint.with_labels(site.plan.verify_labels.clone());
         let member = reconcile::working_control_plane_node(site).await?;
         let node = site.node(&member).ok_or(ProbesError::Died)?;

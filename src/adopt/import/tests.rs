@@ -90,7 +90,7 @@ fn both_kubeadm_versions_and_a_configmap_mean_the_same() {
     let listed = document("[{name: v, value: '4'}]");
     let stored =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"ClusterConfiguration": listed}});
-    let from_windows = format!("\u{feff}{}", listed.replace('\n', "\r\n"));
+    let from_windows = listed.replace('\n', "\r\n");
     for text in [&listed, &stored.to_string(), &from_windows] {
         assert_eq!(lab(text).unwrap(), expected, "{text}");
     }

@@ -1,7 +1,7 @@
 //! The objects that `kubeadm init` creates, and the control plane endpoint in them.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +11,7 @@ use kube::api::Api;
 use kube::config::Kubeconfig;
 use regent_model::config::{Endpoint, yaml};
 use regent_model::plan::Plan;
+use regent_model::url;
 use serde_json::json;
 
 use super::addons::patched;
@@ -92,11 +93,13 @@ impl Named {
 /// Whether a server, as a URL or `HOST[:PORT]`, is on the client's own node: its API server, or a proxy in front of all
 /// API servers, as Kubespray runs on workers.
 pub fn is_loopback(server: &str) -> bool {
-    let place = server.trim_start_matches("https://");
-    let host = place.split([':', '/']).next().unwrap_or_default();
-    host == "localhost"
-        || place.starts_with("[::1]")
-        || host.parse().is_ok_and(|it: Ipv4Addr| it.is_loopback())
+    url::parse_server(server).is_some_and(|server| {
+        let host = url::host(&server);
+        host == "localhost"
+            || host
+                .parse()
+                .is_ok_and(|address: std::net::IpAddr| address.is_loopback())
+    })
 }
 
 /// The server URL in the kubeconfigs of a plan's nodes.

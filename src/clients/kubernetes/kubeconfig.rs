@@ -74,12 +74,10 @@ pub fn read_complete_kubeconfig(path: &Utf8Path) -> Result<String, String> {
 fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let file = parse(&text).map_err(|error| error.to_string())?;
-    let cluster = file.clusters.into_iter().next();
-    let cluster = cluster.and_then(|named| named.cluster);
+    let (cluster, user) = first_entries(file);
     let cluster = cluster.ok_or("it names no cluster")?;
     authority_of(&cluster)?;
-    let user = file.auth_infos.into_iter().next();
-    match user.and_then(|named| named.auth_info) {
+    match user {
         Some(user) if has_key(&user) => Ok((text, cluster, user)),
         _ => Err("its client certificate or key is missing or damaged".to_owned()),
     }
@@ -87,14 +85,30 @@ fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
 
 /// True if the user has the key of its certificate. The key comes last in a kubeconfig, so this detects truncation.
 fn has_key(user: &AuthInfo) -> bool {
-    let has = || {
-        // kube exposes the key only through serialization.
-        let user = serde_json::to_value(user).ok()?;
-        let pem = |name: &str| STANDARD.decode(user[name].as_str()?.trim()).ok();
-        let (key, certificate) = (pem("client-key-data")?, pem("client-certificate-data")?);
-        Some(certificate::is_key_of(&key, &certificate))
-    };
-    has().unwrap_or(false)
+    client_credentials(user).is_some_and(|(own, key)| certificate::is_key_of(&key, &own))
+}
+
+/// A kubeconfig's first cluster and first user.
+pub(super) fn first_entries(file: Kubeconfig) -> (Option<Cluster>, Option<AuthInfo>) {
+    let cluster = file
+        .clusters
+        .into_iter()
+        .next()
+        .and_then(|named| named.cluster);
+    let user = file
+        .auth_infos
+        .into_iter()
+        .next()
+        .and_then(|named| named.auth_info);
+    (cluster, user)
+}
+
+/// A user's certificate and key (PEM).
+pub(super) fn client_credentials(user: &AuthInfo) -> Option<(Vec<u8>, Vec<u8>)> {
+    // kube exposes the key only through serialization.
+    let user = serde_json::to_value(user).ok()?;
+    let pem = |name: &str| STANDARD.decode(user[name].as_str()?.trim()).ok();
+    pem("client-certificate-data").zip(pem("client-key-data"))
 }
 
 /// The CA certificate that a kubeconfig file trusts, by its fingerprint, whatever else is wrong with the file.
@@ -111,7 +125,7 @@ pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
 }
 
 /// The CA certificate (PEM) of a kubeconfig's cluster.
-fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
+pub(super) fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
     let data = cluster.certificate_authority_data.as_deref();
     STANDARD
         .decode(data.ok_or("it has no CA certificate")?.trim())

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::time::{Duration, Instant};
 
+use procfs::process::{Process, Stat, Status};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -71,11 +72,10 @@ impl ProcessId {
 
     /// Returns an environment variable as it was when the process started.
     pub(crate) fn environment(self, variable: &str) -> Option<String> {
-        let all = fs::read(format!("/proc/{}/environ", self.pid)).ok()?;
-        all.split(|byte| *byte == 0)
-            .filter_map(|entry| std::str::from_utf8(entry).ok()?.split_once('='))
-            .find(|(name, _)| *name == variable)
-            .map(|(_, value)| value.to_owned())
+        let mut all = self.entry()?.environ().ok()?;
+        all.remove(std::ffi::OsStr::new(variable))?
+            .into_string()
+            .ok()
     }
 
     /// Returns its arguments.
@@ -89,22 +89,31 @@ impl ProcessId {
 
     /// Returns the process's PIDs, from the host's PID namespace to its own.
     pub(crate) fn numbers(self) -> Vec<u32> {
-        self.status("NSpid:")
+        let numbers = self.status().and_then(|status| status.nspid);
+        numbers
+            .into_iter()
+            .flatten()
+            .map(i32::unsigned_abs)
+            .collect()
     }
 
     /// Returns the real, effective, saved and file system UIDs, as this process's user namespace sees them.
     pub(crate) fn users(self) -> Vec<u32> {
-        self.status("Uid:")
+        let users = self.status().map(|it| [it.ruid, it.euid, it.suid, it.fuid]);
+        users.into_iter().flatten().collect()
     }
 
-    /// Returns the numbers in a line of `/proc/PID/status`.
-    fn status(self, begins: &str) -> Vec<u32> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix(begins));
-        line.unwrap_or_default()
-            .split_whitespace()
-            .filter_map(|number| number.parse().ok())
-            .collect()
+    /// Its directory in `/proc`.
+    fn entry(self) -> Option<Process> {
+        Process::new(self.pid.try_into().ok()?).ok()
+    }
+
+    fn stat(self) -> Option<Stat> {
+        self.entry()?.stat().ok()
+    }
+
+    fn status(self) -> Option<Status> {
+        self.entry()?.status().ok()
     }
 
     /// Returns the identifier of one of the process's namespaces (`net`, `pid`, `mnt`…).
@@ -134,18 +143,15 @@ impl ProcessId {
         std::iter::successors(Some(self), |process| Self::of(process.parent()?)).skip(1)
     }
 
-    /// Returns the CPU time of all its threads: fields 14 and 15 of `/proc/PID/stat`.
+    /// Returns the CPU time of all its threads.
     pub(crate) fn cpu_time(self) -> Option<Duration> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
-        let times = fields(&stat)?.skip(11).take(2);
-        let ticks: Option<u64> = times.map(|ticks| ticks.parse::<u64>().ok()).sum();
-        let ms = (ticks? * 1000).checked_div(rustix::param::clock_ticks_per_second())?;
+        let stat = self.stat()?;
+        let ms = ((stat.utime + stat.stime) * 1000).checked_div(procfs::ticks_per_second())?;
         Some(Duration::from_millis(ms))
     }
 
     fn parent(self) -> Option<u32> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
-        fields(&stat)?.nth(1)?.parse().ok()
+        self.stat()?.ppid.try_into().ok()
     }
 
     fn open(self) -> io::Result<Option<rustix::fd::OwnedFd>> {
@@ -171,19 +177,15 @@ pub(crate) fn all() -> impl Iterator<Item = ProcessId> {
         .filter_map(ProcessId::of)
 }
 
-/// Reads the start time from the text of `/proc/PID/stat`; none for a dead process.
+/// Reads the start time from the text of `/proc/PID/stat`; none for a dead process. The text may also be from a PID file or
+/// from another host, and procfs panics on a truncated one.
 pub(crate) fn started(stat: &str) -> Option<u64> {
-    let mut fields = fields(stat)?;
+    // The second field is the program's name in parentheses and may hold anything, so count from its end.
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let state = fields.next()?;
     // State is field 3, the start time field 22.
     let started = fields.nth(18)?.parse().ok()?;
     (!matches!(state, "Z" | "X")).then_some(started)
-}
-
-/// Returns the fields of `/proc/PID/stat` from the third on.
-fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
-    // The second is the program's name in parentheses and may hold anything, so count from its end.
-    Some(stat.get(stat.rfind(')')? + 1..)?.split_whitespace())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::reader::{Positions, Reader};
 use super::section::Section;
 use super::{Budgets, ClusterSpec, Machine, rules};
 use crate::config::yaml;
+use crate::text::{NotText, decode};
 
 /// The maximum file size, in bytes. The commented default file has about 6 KiB.
 pub const MAX_BYTES: usize = 1 << 20;
@@ -47,18 +48,15 @@ impl Loaded {
     }
 }
 
-/// Decodes `cluster.yaml` as UTF-8.
+/// Decodes `cluster.yaml`.
 ///
 /// # Errors
 /// Reports the position of the first invalid byte.
-pub fn text(bytes: Vec<u8>, file_name: &str) -> Result<String, Diagnostics> {
-    String::from_utf8(bytes).map_err(|error| {
-        let at = error.utf8_error().valid_up_to();
-        let readable = String::from_utf8_lossy(error.as_bytes());
-        let error = ValueError::new("this is not UTF-8").hint(
-            "save the file as UTF-8; `iconv -f LATIN1 -t UTF-8`, or `-f UTF-16`, converts it",
-        );
-        let mark = error.at(at..at + char::REPLACEMENT_CHARACTER.len_utf8());
+pub fn text(bytes: &[u8], file_name: &str) -> Result<String, Diagnostics> {
+    decode(bytes).map_err(|NotText { readable, offset }| {
+        let error = ValueError::new("this is not UTF-8")
+            .hint("save the file as UTF-8; `iconv -f LATIN1 -t UTF-8` converts it");
+        let mark = error.at(offset..offset + char::REPLACEMENT_CHARACTER.len_utf8());
         Diagnostics::new(file_name, &readable, vec![mark])
     })
 }

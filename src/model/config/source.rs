@@ -80,7 +80,7 @@ impl FromStr for DownloadMirror {
             return Err(invalid("must not have a query or a fragment"));
         }
         let url = format!("{scheme}://{rest}");
-        let is_valid = |uri: ureq::http::Uri| {
+        let is_valid = |uri: hyper::Uri| {
             let name = uri.host().unwrap_or_default();
             !name.is_empty() && (name == host || uri.port_u16().is_some())
         };

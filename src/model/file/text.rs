@@ -33,12 +33,9 @@ pub fn read(path: &Utf8Path) -> Result<String, TextError> {
         let message = format!("the file is larger than {MAX_BYTES} bytes; split it");
         return Err(TextError::of_file(message));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        TextError {
-            line: before.split(|byte| *byte == b'\n').count(),
-            message: "not UTF-8; save the file as UTF-8".to_owned(),
-        }
+    crate::text::decode(&bytes).map_err(|error| TextError {
+        line: error.readable[..error.offset].split('\n').count(),
+        message: "not UTF-8; save the file as UTF-8".to_owned(),
     })
 }
 

@@ -33,7 +33,10 @@ impl Session<'_> {
     /// the file may be ahead of.
     pub(crate) fn budgets(&self, running: &Plan) -> Result<Budgets, CommandError> {
         let bytes = cluster_file::bytes(&self.file)?;
-        let loaded = config::load_checks(&String::from_utf8_lossy(&bytes), self.file.as_str());
+        let loaded = config::load_checks(
+            &regent_model::text::decode_lossy(&bytes),
+            self.file.as_str(),
+        );
         let loaded = loaded.map_err(ClusterFileError::Wrong)?;
         let defaults = Budgets::of(running.tuning).with_pod_failover(running.pod_failover);
         Ok(loaded.map_or(defaults, |loaded| loaded.budgets_over(defaults)))
@@ -41,11 +44,11 @@ impl Session<'_> {
 
     fn read_checks(&self) -> Result<Checks, CommandError> {
         let (bytes, name) = (cluster_file::bytes(&self.file)?, self.file.as_str());
-        let loaded = config::load_checks(&String::from_utf8_lossy(&bytes), name);
+        let loaded = config::load_checks(&regent_model::text::decode_lossy(&bytes), name);
         // A stray byte in a comment does no harm to a file without checks.
         let has_no_checks = |it: &Option<Loaded>| it.iter().all(|it| it.spec.checks.is_empty());
         if !loaded.as_ref().is_ok_and(has_no_checks) {
-            config::text(bytes, name).map_err(ClusterFileError::Wrong)?;
+            config::text(&bytes, name).map_err(ClusterFileError::Wrong)?;
         }
         let Some(loaded) = loaded.map_err(ClusterFileError::Wrong)? else {
             return Ok(Checks::default());

@@ -101,7 +101,7 @@ impl Request {
             Source::Short | Source::All => built_in(DEFAULT_MATRIX)?,
             Source::Twins => built_in(TWINS_MATRIX)?,
             Source::File(path) => {
-                let text = std::fs::read_to_string(path).map_err(|source| {
+                let text = regent_model::text::read_to_string(path).map_err(|source| {
                     VerificationError::ReadMatrix {
                         path: path.clone(),
                         source,

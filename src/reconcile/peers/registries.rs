@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use regent_model::url;
 use regent_store::oci::api_address;
 
 use super::containerd::{self, CERTS, Containerd};
@@ -46,24 +47,18 @@ impl Registries {
         let file = containerd::parse(text.map_or("", String::as_str))?;
         let server = file["server"].as_str().unwrap_or(api_address(registry));
         let urls = entries(&file["host"]).map(|(url, _)| url).chain([server]);
-        Some(urls.map(place).collect())
+        urls.map(place).collect()
     }
 }
 
 /// `HOST/PORT` of a URL, whose scheme is HTTPS unless it names another.
-fn place(url: &str) -> String {
-    let authority = containerd::authority(url);
-    let authority = authority.rsplit('@').next().unwrap_or(authority);
-    let default = if url.starts_with("http://") {
-        "80"
-    } else {
-        "443"
-    };
-    let with_port = authority
-        .rsplit_once(':')
-        .filter(|(_, port)| !port.ends_with(']'));
-    let (host, port) = with_port.unwrap_or((authority, default));
-    format!("{}/{port}", host.trim_matches(['[', ']']))
+fn place(text: &str) -> Option<String> {
+    let url = url::parse_server(text)?;
+    Some(format!(
+        "{}/{}",
+        url::host(&url),
+        url.port_or_known_default()?
+    ))
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Finds flags and patches that can work on one node only, although every node of a role gets them. Pure.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use regent_infra::site::SkippableCheck;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::url;
 
 use super::{Concern, Obstacle};
 
@@ -144,15 +145,8 @@ fn obstacle(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option
 
 /// The IP address in `ADDRESS`, `ADDRESS:PORT` or a URL.
 fn host_address(value: &str) -> Option<IpAddr> {
-    let rest = value.split_once("://").map_or(value, |(_, rest)| rest);
-    let host = rest.trim().split('/').next()?;
-    let with_port = host
-        .trim_end_matches(']')
-        .parse::<SocketAddr>()
-        .map(|it| it.ip());
-    with_port
-        .or_else(|_| host.trim_matches(['[', ']']).parse())
-        .ok()
+    let in_url = || url::host(&url::parse_server(value)?).parse().ok();
+    value.trim().parse().ok().or_else(in_url)
 }
 
 #[cfg(test)]

@@ -59,9 +59,10 @@ impl Netrc {
     }
 
     pub(super) fn parse(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        let lines = lines.filter(|line| !line.trim_start().starts_with('#'));
+        let text = regent_model::text::decode_lossy(bytes);
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with('#'));
         let mut words = lines.flat_map(words);
         let mut entries: Vec<[String; 3]> = Vec::new();
         while let Some(word) = words.next() {

@@ -181,8 +181,11 @@ fn bad_answers_fail_at_once_and_leave_no_file() {
 #[test]
 fn a_login_follows_redirects_only_within_its_origin() {
     for in_url in [true, false] {
-        let storage = Server::with(&[("blob", BODY)]);
-        let blob = format!("{}/blob", storage.base());
+        let storage = Server::answering(|request| match request.path.as_str() {
+            "/signed" => Reply::new(302, "").with("Location", "/blob"),
+            _ => Reply::new(200, BODY),
+        });
+        let blob = format!("{}/signed", storage.base());
         let mirror = Server::answering(move |request| match request.path.as_str() {
             "/file" => Reply::new(302, "").with("Location", "moved"),
             _ => Reply::new(307, "").with("Location", &blob),
@@ -201,7 +204,7 @@ fn a_login_follows_redirects_only_within_its_origin() {
         };
         let basic = Some("Basic YWRhOnNlY3JldA==".to_owned());
         assert_eq!(logins(&mirror), [basic.clone(), basic]);
-        assert_eq!(logins(&storage), [None]);
+        assert_eq!(logins(&storage), [None, None]);
     }
 }
 
@@ -287,4 +290,31 @@ fn a_private_ca_must_be_named_and_https_stays_https() {
         tls_server("HTTP/1.1 302 -\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n");
     let error = trusting(&ca).unwrap().text(&url).unwrap_err().to_string();
     assert_contains(&error, "from HTTPS to plain HTTP");
+}
+
+/// Runs in a child process, so that its environment affects no other test.
+#[test]
+fn a_proxy_gets_every_request_but_those_for_loopback() {
+    const NAME: &str = "download::tests::a_proxy_gets_every_request_but_those_for_loopback";
+    if std::env::var_os("REGENT_TEST_PROXY").is_some() {
+        let http = Bench::new().http;
+        assert_eq!(http.text("http://mirror.invalid/file").unwrap(), "proxied");
+        for url in ["http://mirror.invalid/login", "https://login.invalid/"] {
+            assert_fails(http.text(url), "the proxy rejected the login");
+        }
+        assert_fails(http.text("https://closed.invalid/"), "the proxy refused");
+        let local = Server::with(&[("file", BODY)]);
+        assert_eq!(http.text(&format!("{}/file", local.base())).unwrap(), BODY);
+        return;
+    }
+    let proxy = Server::answering(|request| match request.path.as_str() {
+        "http://mirror.invalid/file" => Reply::new(200, "proxied"),
+        path if path.contains("login") => Reply::new(407, ""),
+        _ => Reply::new(403, ""),
+    });
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", NAME]).env_clear();
+    child.envs([("REGENT_TEST_PROXY", "1"), ("ALL_PROXY", proxy.base())]);
+    let output = child.output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stdout), "1 passed");
 }

@@ -44,7 +44,7 @@ struct Fields {
 impl LockDocument {
     /// Reads a lock file. A missing file is an empty document.
     pub(super) fn read(path: &Utf8Path) -> Result<Self, LockError> {
-        match std::fs::read_to_string(path) {
+        match regent_model::text::read_to_string(path) {
             Ok(text) => Self::parse(&text, path),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(at(path)(error).into()),
@@ -53,7 +53,6 @@ impl LockDocument {
 
     /// Parses a lock file; `path` is for the error.
     pub(super) fn parse(text: &str, path: &Utf8Path) -> Result<Self, LockError> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let fields = FORMAT.parse::<Fields>(text.as_bytes());
         let fields = fields.map_err(|error| invalid(path)(error.into()))?;
         let packages = match (fields.go, fields.suite, fields.packages) {

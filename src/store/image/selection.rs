@@ -84,7 +84,7 @@ impl<'a> Selector<'a> {
     /// Reads the user's lock file, or else the built-in one.
     fn pinned(self) -> Result<Selected, LockError> {
         let path = self.directory.join(NAME);
-        let text = match fs::read_to_string(&path) {
+        let text = match regent_model::text::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Selected::parse(self.built_in, None, Origin::BuiltIn);

@@ -4,8 +4,8 @@ mod explain;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread;
 use std::time::Duration;
-use std::{env, thread};
 
 use oci_client::RegistryOperation;
 use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol};
@@ -18,7 +18,7 @@ use self::explain::{excerpt, reason};
 use super::manifest::ACCEPTED;
 use super::settings::authorities;
 use super::{Digest, Endpoint, Image, Manifest, OciError, Reference, credentials, endpoints};
-use crate::download::USER_AGENT;
+use crate::download::{Proxies, USER_AGENT};
 
 /// The timeout for a request without a large body, and for a transfer that makes no progress.
 pub(super) const STALL: Duration = Duration::from_secs(30);
@@ -323,8 +323,7 @@ impl Client {
             encoding: CertificateEncoding::Der,
             data,
         });
-        let exempt = variable("no_proxy").unwrap_or_default();
-        let proxy = |name| variable(name).or_else(|| variable("all_proxy"));
+        let proxies = Proxies::of_environment();
         let config = ClientConfig {
             protocol: match at.tls {
                 RegistryTls::None => ClientProtocol::Http,
@@ -336,9 +335,9 @@ impl Client {
             use_monolithic_push: true,
             connect_timeout: Some(self.connect_timeout),
             user_agent: USER_AGENT,
-            https_proxy: proxy("https_proxy"),
-            http_proxy: proxy("http_proxy"),
-            no_proxy: Some(format!("localhost,127.0.0.0/8,::1,{exempt}")),
+            https_proxy: proxies.https,
+            http_proxy: proxies.http,
+            no_proxy: Some(proxies.exempt),
             ..ClientConfig::default()
         };
         let library = oci_client::Client::try_from(config);
@@ -356,11 +355,6 @@ impl Drop for Client {
     }
 }
 
-/// Returns the innermost cause. The outer ones only say that a request failed.
-pub(super) fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
-}
-
 /// Bounds the time of a request.
 pub(super) async fn within<T>(
     time: Duration,
@@ -368,12 +362,6 @@ pub(super) async fn within<T>(
 ) -> Result<T, Failed> {
     let answer = tokio::time::timeout(time, request).await;
     Ok(answer.map_err(|_| Failed::Silent(time))??)
-}
-
-/// Reads a proxy variable in lower or upper case.
-fn variable(name: &str) -> Option<String> {
-    let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
-    set(name).or_else(|| set(&name.to_ascii_uppercase()))
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -199,18 +199,19 @@ pub fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, 
         let reason = format!("its `ca` {file} has no certificate in PEM format");
         return Err(OciError::settings(host, reason));
     }
-    Ok(all.iter().map(|it| it.der().to_vec()).collect())
+    Ok(all.iter().map(|it| it.to_vec()).collect())
 }
 
 fn read(host: &str, key: &str, file: &Utf8Path) -> Result<String, OciError> {
     let file = with_home(file);
-    let mut text = String::new();
-    File::open(&file)
-        .and_then(|opened| opened.take(MAX_FILE).read_to_string(&mut text))
-        .map_err(|error| {
-            OciError::settings(host, format!("cannot read its `{key}` {file}: {error}"))
-        })?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let read = || -> std::io::Result<String> {
+        let mut bytes = Vec::new();
+        File::open(&file)?.take(MAX_FILE).read_to_end(&mut bytes)?;
+        Ok(regent_model::text::decode(&bytes)?)
+    };
+    read().map_err(|error| {
+        OciError::settings(host, format!("cannot read its `{key}` {file}: {error}"))
+    })
 }
 
 /// Expands a leading `~` to the home of the user who called regent, also through `sudo`.

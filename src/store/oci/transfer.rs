@@ -14,9 +14,10 @@ use oci_client::client::BlobResponse;
 use oci_client::errors::OciDistributionError as LibraryError;
 use regent_model::sha256::Sha256Writer;
 
-use super::client::{Failed, Repository, STALL, root_cause, within};
+use super::client::{Failed, Repository, STALL, within};
 use super::{Client, Descriptor, Digest, OciError, Progress, Reference};
 use crate::at;
+use crate::download::root_cause;
 
 /// The size limit of a blob that is read into memory.
 const MAX_IN_MEMORY: u64 = 16 << 20;

@@ -3,22 +3,14 @@
 use std::io;
 use std::net::IpAddr;
 
+use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// A name with fewer dots is tried with the search path first. The kubelet sets `ndots:5`.
 const NDOTS: usize = 5;
 
 const MAX_NAME: usize = 253;
-
-const HEADER: usize = 12;
-
-/// The record types of IPv4 and IPv6 addresses.
-const A: u16 = 1;
-const AAAA: u16 = 28;
-
-/// The response codes for an existing name and for a missing one.
-const NO_ERROR: u8 = 0;
-const NO_SUCH_NAME: u8 = 3;
 
 /// Why a name was not resolved.
 #[derive(Debug, thiserror::Error)]
@@ -27,8 +19,8 @@ pub(super) enum DnsError {
     NotFound,
     /// As `NotFound`, but a query failed. Outside names do in a cluster without upstream resolvers.
     #[error("no such name in the cluster, and a query ended with response code {0}")]
-    Server(u8),
-    #[error("the answer is malformed")]
+    Server(u16),
+    #[error("the name or the answer is malformed")]
     Malformed,
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
@@ -58,16 +50,21 @@ pub(super) async fn resolve<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Vec<IpAddr>, DnsError> {
     let mut error = DnsError::NotFound;
     for candidate in candidates(name, domain) {
-        for kind in [A, AAAA] {
-            server.write_all(&query(&candidate, kind)).await?;
+        for kind in [RecordType::A, RecordType::AAAA] {
+            let query = query(&candidate, kind).ok_or(DnsError::Malformed)?;
+            server.write_all(&query).await?;
             let mut message = vec![0; usize::from(server.read_u16().await?)];
             server.read_exact(&mut message).await?;
-            match answer(&message).ok_or(DnsError::Malformed)? {
-                (NO_ERROR, addresses) if addresses.is_empty() => {}
-                (NO_ERROR, addresses) => return Ok(addresses),
-                (NO_SUCH_NAME, _) => break,
-                (code, _) => {
-                    error = DnsError::Server(code);
+            let message = Message::from_vec(&message).map_err(|_| DnsError::Malformed)?;
+            // The answers include the addresses behind a CNAME.
+            let answers = message.answers.iter();
+            let addresses = Vec::from_iter(answers.filter_map(|record| record.data.ip_addr()));
+            match message.metadata.response_code {
+                ResponseCode::NoError if addresses.is_empty() => {}
+                ResponseCode::NoError => return Ok(addresses),
+                ResponseCode::NXDomain => break,
+                code => {
+                    error = DnsError::Server(code.into());
                     break;
                 }
             }
@@ -76,66 +73,18 @@ pub(super) async fn resolve<S: AsyncRead + AsyncWrite + Unpin>(
     Err(error)
 }
 
-/// A recursive query for a valid name, with the length prefix of DNS over TCP.
-fn query(name: &str, kind: u16) -> Vec<u8> {
-    // The ID, the flag "recursion desired", and one question.
-    let mut message: Vec<u8> = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in name.split('.') {
-        message.push(label.len() as u8);
-        message.extend(label.bytes());
-    }
-    message.push(0);
-    message.extend(kind.to_be_bytes());
-    // The class "Internet".
-    message.extend([0_u8, 1]);
-    let mut framed = (message.len() as u16).to_be_bytes().to_vec();
-    framed.extend(message);
-    framed
-}
-
-/// Returns a response's code and the addresses in its answer section, which include those behind a CNAME.
-fn answer(message: &[u8]) -> Option<(u8, Vec<IpAddr>)> {
-    let number = |at: usize| {
-        Some(u16::from_be_bytes([
-            *message.get(at)?,
-            *message.get(at + 1)?,
-        ]))
-    };
-    let code = message.get(3)? & 0x0f;
-    let mut at = HEADER;
-    for _ in 0..number(4)? {
-        at = after_name(message, at)? + 4;
-    }
-    let mut addresses = Vec::new();
-    for _ in 0..number(6)? {
-        at = after_name(message, at)?;
-        let (kind, length) = (number(at)?, usize::from(number(at + 8)?));
-        let data = message.get(at + 10..at + 10 + length)?;
-        match kind {
-            A => addresses.push(IpAddr::from(<[u8; 4]>::try_from(data).ok()?)),
-            AAAA => addresses.push(IpAddr::from(<[u8; 16]>::try_from(data).ok()?)),
-            _ => {}
-        }
-        at += 10 + length;
-    }
-    Some((code, addresses))
-}
-
-/// The offset after the name that starts at `at`. A name ends with an empty label or a compression pointer.
-fn after_name(message: &[u8], mut at: usize) -> Option<usize> {
-    loop {
-        match *message.get(at)? {
-            0 => return Some(at + 1),
-            0xc0.. => return Some(at + 2),
-            length => at += 1 + usize::from(length),
-        }
-    }
+/// A recursive query, with the length prefix of DNS over TCP.
+fn query(name: &str, kind: RecordType) -> Option<Vec<u8>> {
+    let mut message = Message::query();
+    message.metadata.recursion_desired = true;
+    message.add_query(Query::query(Name::from_ascii(name).ok()?, kind));
+    let bytes = message.to_vec().ok()?;
+    let length = u16::try_from(bytes.len()).ok()?;
+    Some([&length.to_be_bytes(), bytes.as_slice()].concat())
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     #[test]
@@ -151,20 +100,5 @@ mod tests {
         let pod = "db-0.db.web.svc.cluster.local";
         assert_eq!(tried(pod)[0], pod);
         assert_eq!(tried("example.org."), ["example.org"]);
-    }
-
-    proptest! {
-        #![proptest_config(regent_testing::seeded(1))]
-
-        #[test]
-        fn an_answer_has_no_more_addresses_than_it_declares(
-            count in 0_u8..4,
-            rest in proptest::collection::vec(prop_oneof![0_u8..5, any::<u8>()], 0..60),
-        ) {
-            let mut message = vec![0, 1, 0x81, 0x80, 0, 0, 0, count, 0, 0, 0, 0];
-            message.extend(rest);
-            let found = answer(&message).map_or(0, |(_, addresses)| addresses.len());
-            prop_assert!(found <= usize::from(count));
-        }
     }
 }

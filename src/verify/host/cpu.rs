@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use procfs::CurrentSI as _;
+
 /// The summed times of all CPUs since boot, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CpuTimes {
@@ -23,22 +25,14 @@ pub(crate) async fn busy_during<T>(work: impl Future<Output = T>) -> (T, f64) {
 }
 
 pub(super) fn cpu_times() -> Option<CpuTimes> {
-    parse(&std::fs::read_to_string("/proc/stat").ok()?)
-}
-
-/// Reads the text of `/proc/stat` (proc_stat(5)): user, nice, system, idle, iowait, irq, softirq, steal.
-fn parse(text: &str) -> Option<CpuTimes> {
-    let words = text.lines().next()?.strip_prefix("cpu ")?;
-    let times: Vec<u64> = words
-        .split_whitespace()
-        .take(8)
-        .map_while(|word| word.parse().ok())
-        .collect();
+    let total = procfs::KernelStats::current().ok()?.total;
+    let [waiting, stolen] = [total.iowait, total.steal].map(Option::unwrap_or_default);
+    let interrupts = total.irq.unwrap_or_default() + total.softirq.unwrap_or_default();
+    let idle = total.idle + waiting;
     Some(CpuTimes {
-        all: times.iter().sum(),
-        idle: times.get(3)? + times.get(4)?,
-        // Kernels before 2.6.11 have none.
-        stolen: times.get(7).copied().unwrap_or(0),
+        all: total.user + total.nice + total.system + interrupts + idle + stolen,
+        idle,
+        stolen,
     })
 }
 
@@ -71,7 +65,8 @@ pub(super) fn waiting_time() -> Option<Duration> {
     parse_pressure(&std::fs::read_to_string("/proc/pressure/cpu").ok()?)
 }
 
-/// Reads the microseconds in the line `some` (`Documentation/accounting/psi.rst`).
+/// Reads the microseconds in the line `some` (`Documentation/accounting/psi.rst`). procfs needs the line `full`
+/// too, which Linux has only since 5.13.
 fn parse_pressure(text: &str) -> Option<Duration> {
     let line = text.lines().find(|line| line.starts_with("some "))?;
     let total = line
@@ -93,11 +88,15 @@ mod tests {
 
     #[test]
     fn stolen_time_is_not_idle_time() {
-        let at = |idle, steal| parse(&format!("cpu  10 0 10 {idle} 5 0 0 {steal} 0 0\ncpu0 1\n"));
-        let (before, after) = (at(100, 0).unwrap(), at(160, 40).unwrap());
+        let at = |idle, stolen| CpuTimes {
+            all: 20 + idle + stolen,
+            idle,
+            stolen,
+        };
+        let (before, after) = (at(100, 0), at(160, 40));
         assert_eq!(before.busy_until(after), 0.4);
         assert_eq!(before.stolen_until(after), 0.4);
         assert_eq!(before.busy_until(before), 1.0);
-        assert_eq!(parse("intr 1"), None);
+        assert!(cpu_times().is_some_and(|now| now.all > now.idle));
     }
 }

@@ -117,7 +117,7 @@ impl Fake {
     }
 
     pub(crate) fn endpoint(&self) -> Endpoint {
-        crate::kubeconfig::endpoint(&self.kubeconfig, self.address).unwrap()
+        regent_clients::kubernetes::load_endpoint(&self.kubeconfig, self.address).unwrap()
     }
 
     pub(crate) fn stored(&self) -> Vec<Stored> {

@@ -14,7 +14,6 @@ use regent_model::wait::Wait;
 use rustix::process::{Resource, getrlimit};
 
 use self::fake::{Fake, Mode};
-use super::kubeconfig;
 use super::ledger::{ledger, watch};
 use super::registers::registers;
 
@@ -280,12 +279,15 @@ async fn an_expired_watch_lists_again_and_reports_it() {
 
 #[test]
 fn the_load_goes_nowhere_but_to_the_planned_endpoint() {
-    let text = "apiVersion: v1\nclusters:\n- cluster: {server: 'https://198.18.0.99:6443', certificate-authority-data: ''}\n\
-                users:\n- user: {client-certificate-data: '', client-key-data: ''}\n";
+    let text = "apiVersion: v1\nclusters:\n- name: c\n  cluster: {server: 'https://198.18.0.99:6443', certificate-authority-data: ''}\n\
+                users:\n- name: u\n  user: {client-certificate-data: '', client-key-data: ''}\n";
     let planned = "198.18.0.11:6443".parse().unwrap();
-    let error = kubeconfig::endpoint(text, planned).unwrap_err();
+    let error = regent_clients::kubernetes::load_endpoint(text, planned).unwrap_err();
     assert!(
-        matches!(error, kubeconfig::KubeconfigError::Elsewhere { .. }),
+        matches!(
+            error,
+            regent_clients::kubernetes::LoadEndpointError::Elsewhere { .. }
+        ),
         "{error}"
     );
 }

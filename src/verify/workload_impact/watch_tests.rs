@@ -20,7 +20,6 @@ use super::line::{Kind, Line, State};
 use super::reduce::Object;
 use super::{Watches, of_probe};
 use crate::clock::Clock;
-use crate::kubeconfig;
 
 /// A status and a body. Without a body the response never ends, as on a server that has died.
 type Reply = (u16, Option<String>);
@@ -76,7 +75,7 @@ impl Mock {
                 });
             }
         });
-        let endpoint = kubeconfig::endpoint(&config, address).unwrap();
+        let endpoint = regent_clients::kubernetes::load_endpoint(&config, address).unwrap();
         Self {
             watches: Watches::start(&endpoint, Clock::start(), &CancellationToken::new()).await,
             queries,

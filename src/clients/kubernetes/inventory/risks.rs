@@ -159,7 +159,7 @@ impl Inventory {
                 continue;
             }
             let (namespace, _) = blocked.budget.split_once('/').unwrap_or_default();
-            let selector = selectors.get(&blocked.budget).map(|it| as_text(it));
+            let selector = selectors.get(&blocked.budget).and_then(|it| as_text(it));
             let risk = Risk {
                 object: format!("PodDisruptionBudget {}", blocked.budget),
                 services: index.services_of_pod(&blocked.pod),

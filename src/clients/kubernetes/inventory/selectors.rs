@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt as _};
 
 /// The label in which kubelet records its node's host name.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -14,27 +15,14 @@ pub(super) type Labels = BTreeMap<String, String>;
 
 /// Whether a label selector matches. An empty selector matches everything.
 pub(super) fn matches_labels(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
-    let mut expressions = selector.match_expressions.iter().flatten();
-    has_all(labels, selector.match_labels.as_ref())
-        && expressions.all(|one| {
-            let value = labels.and_then(|labels| labels.get(&one.key));
-            satisfies(value, &one.operator, one.values.as_deref())
-        })
+    let none = Labels::new();
+    Selector::try_from(selector.clone())
+        .is_ok_and(|selector| selector.matches(labels.unwrap_or(&none)))
 }
 
 /// A label selector in the syntax of `kubectl --selector`.
-pub(super) fn as_text(selector: &LabelSelector) -> String {
-    let labels = selector.match_labels.iter().flatten();
-    let labels = labels.map(|(key, value)| format!("{key}={value}"));
-    let expressions = selector.match_expressions.iter().flatten().map(|one| {
-        let (key, values) = (&one.key, one.values.as_deref().unwrap_or_default());
-        match one.operator.as_str() {
-            "Exists" => key.clone(),
-            "DoesNotExist" => format!("!{key}"),
-            operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
-        }
-    });
-    labels.chain(expressions).collect::<Vec<_>>().join(",")
+pub(super) fn as_text(selector: &LabelSelector) -> Option<String> {
+    Some(Selector::try_from(selector.clone()).ok()?.to_string())
 }
 
 /// Whether a node matches at least one term of a node selector.

@@ -163,7 +163,6 @@ impl Document {
 
 /// Parses a text and checks its shape. Returns `None` for a text without a document.
 fn parse(text: &str) -> Result<Option<Map<String, Value>>, String> {
-    let text = text.trim_start_matches('\u{feff}');
     // The parser's message may quote a value.
     let documents = yaml::documents(text);
     let mut documents =
@@ -215,7 +214,7 @@ mod tests {
         for text in [
             BY_HAND.to_owned(),
             BY_HAND.replace('\n', "\r\n"),
-            format!("\u{feff}---\n{BY_HAND}"),
+            format!("---\n{BY_HAND}"),
         ] {
             let added = edited(&text, Some(json!({"a": "1"})));
             let changed = edited(&added, Some(json!({"b": ["2"]})));

@@ -100,7 +100,8 @@ impl KubeconfigFile {
         if bytes.len() as u64 > MAX_BYTES {
             return Err(self.malformed(format!("it is larger than {} MiB", MAX_BYTES >> 20)));
         }
-        let text = String::from_utf8(bytes).map_err(|_| self.malformed("it is not UTF-8"))?;
+        let text = regent_model::text::decode(&bytes)
+            .map_err(|error| self.malformed(error.to_string()))?;
         Document::parse(text).map_err(|why| self.malformed(why))
     }
 

@@ -139,7 +139,7 @@ pub(super) fn marker(minor: Option<u16>) -> String {
 
 /// Finds the hash of `file` in a checksum file: a bare hash, or `sha256sum`'s lines, also within a PGP signature.
 pub(super) fn checksum(text: &str, file: &str) -> Option<Sha256> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     let hash = |word: &str| word.to_ascii_lowercase().parse().ok();
     let listed = |line: &str| {
         let (word, path) = line.trim().split_once(char::is_whitespace)?;
@@ -164,7 +164,7 @@ mod tests {
         );
         for text in [
             own.to_string(),
-            format!("\u{feff}{}\r\n", own.to_string().to_uppercase()),
+            format!("{}\r\n", own.to_string().to_uppercase()),
             format!("{own}  runc.amd64\n"),
             format!("{own} *release/runc.amd64\r\n"),
             signed,

@@ -4,7 +4,8 @@ use oci_client::errors::{DigestError, OciDistributionError as LibraryError, OciE
 use oci_client::secrets::RegistryAuth;
 use regent_model::event::{chain, plain};
 
-use super::{Failed, Repository, root_cause};
+use super::{Failed, Repository};
+use crate::download::root_cause;
 use crate::oci::OciError;
 
 impl Repository {
