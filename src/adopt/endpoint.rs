@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     /// Whether the inspected node holds this address as a virtual IP, as kube-vip and keepalived do.
-    fn holds(&self, address: Ipv4Addr, members: &[Member]) -> bool {
+    fn holds_virtual_ip(&self, address: Ipv4Addr, members: &[Member]) -> bool {
         let mut own = self.own_addresses().filter(|own| own.addr() == address);
         let is_virtual = own.any(|own| own.prefix_len() == 32 || self.has_kube_vip());
         is_virtual && members.iter().all(|member| member.address != address)
@@ -90,8 +90,8 @@ impl Cluster {
         // bypassing a load balancer.
         let named = name.host.parse::<Ipv4Addr>().is_err();
         let alone = control_plane.len() == 1;
-        let is_here =
-            self.own_addresses().any(|own| own.addr() == address) && !self.holds(address, members);
+        let is_here = self.own_addresses().any(|own| own.addr() == address)
+            && !self.holds_virtual_ip(address, members);
         let itself = address.is_loopback() || (named && !alone && is_here);
         let first = |name: &str| name.split('.').next().map(str::to_owned);
         let mut members = control_plane.iter();

@@ -110,7 +110,7 @@ impl Inventory {
     ///
     /// # Errors
     /// When the host has a setting that only Ansible can evaluate.
-    pub fn way_to(&self, named: &Destination) -> Result<Destination, InventoryError> {
+    pub fn destination_for(&self, named: &Destination) -> Result<Destination, InventoryError> {
         let found = self.hosts.get_key_value(&named.host);
         let Some((host, variables)) = found.or_else(|| self.at(&named.host)) else {
             return Ok(named.or(&self.given));
@@ -330,7 +330,9 @@ mod tests {
             hosts: [("a".to_owned(), variables)].into(),
             ..Inventory::default()
         };
-        let through = inventory.way_to(&"u@10.0.0.1".parse().unwrap()).unwrap();
+        let through = inventory
+            .destination_for(&"u@10.0.0.1".parse().unwrap())
+            .unwrap();
         assert_eq!(through.to_string(), "u@10.0.0.1:2");
         let machine = inventory.machine("a", Ipv4Addr::new(10, 0, 0, 1), &through.ssh);
         assert_eq!(machine.unwrap().login, through);

@@ -210,7 +210,7 @@ impl Kubernetes {
             false => client.with_layer(&explain_expiry).build(),
             true => client
                 .with_layer(&BufferLayer::<hyper::Request<Body>>::new(QUEUE))
-                .with_layer(&RetryLayer::new(retry::again()))
+                .with_layer(&RetryLayer::new(retry::retry_policy()))
                 .with_layer(&explain_expiry)
                 .build(),
         }))

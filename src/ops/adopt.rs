@@ -119,7 +119,10 @@ pub fn run(session: &Session, options: Options) -> Result<Adopted, CommandError>
 /// Returns the control-plane node that was inspected, its cluster, and the SSH settings for the other nodes.
 async fn inspect(options: Options<'_>) -> Result<(Destination, Cluster, Inventory), CommandError> {
     let inventory = Inventory::read(options.inventory.as_deref(), options.ssh).await?;
-    let named = options.host.as_ref().map(|host| inventory.way_to(host));
+    let named = options
+        .host
+        .as_ref()
+        .map(|host| inventory.destination_for(host));
     let (through, cluster) = match named.transpose()? {
         Some(machine) => (machine.clone(), adopt::inspect_over_ssh(&machine).await?),
         None => adopt::find_through_api(&options.access.connect().await?, &inventory).await?,

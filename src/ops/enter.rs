@@ -189,7 +189,7 @@ fn image_before_upgrade(
     };
     let request = Request::new(store, plan, Some(next.clone()), events)?;
     let request = request.for_version(now.kubernetes);
-    let request = request.needing(Needs::before_upgrade(&now, plan));
+    let request = request.with_needs(Needs::before_upgrade(&now, plan));
     Ok(Some((now.kubernetes, request.complete(image)?)))
 }
 

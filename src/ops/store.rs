@@ -96,7 +96,7 @@ pub fn collect_garbage(session: &Session) -> Result<Collected, CommandError> {
             keep.extend(image::pinned_paths(lock)?);
             for version in &image::build_pins::pinned_releases()? {
                 for driver in [Driver::Lxc, Driver::Qemu] {
-                    tops.extend(image::parts(lock, *version, driver)?.tops());
+                    tops.extend(image::parts(lock, *version, driver)?.root_derivations());
                 }
             }
         }

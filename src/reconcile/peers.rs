@@ -133,7 +133,7 @@ impl Cluster {
             kubernetes.config_value("kube-system", "kube-proxy", "config.conf"),
             kubernetes.node_objects(),
             kubernetes.daemon_set_objects::<Value>(),
-            kubernetes.founded(),
+            kubernetes.init_objects(),
         )?;
         let mut images = Images::default();
         images.add(

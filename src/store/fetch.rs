@@ -140,7 +140,7 @@ impl Fetcher {
                     });
                 }
                 Err(error @ DownloadError::TooLarge { .. }) => mismatch = Some(error.into()),
-                Err(error) => unavailable.trouble = Some(trouble(error)),
+                Err(error) => unavailable.trouble = Some(describe_failure(error)),
             }
         }
         mismatch.map_or(Ok(Some(unavailable)), Err)
@@ -185,7 +185,7 @@ impl Fetcher {
             match self.http.head(&format!("{base}/{file}")) {
                 Ok(()) => return Ok(true),
                 Err(DownloadError::NotFound { .. }) => {}
-                Err(error) => last = Some(trouble(error)),
+                Err(error) => last = Some(describe_failure(error)),
             }
         }
         match last {
@@ -220,7 +220,7 @@ impl Fetcher {
 }
 
 /// Describes the failure of one mirror.
-fn trouble(error: DownloadError) -> String {
+fn describe_failure(error: DownloadError) -> String {
     match error {
         DownloadError::Unreachable { url, reason } => format!("{url}: {reason}"),
         error => error.to_string(),

@@ -111,7 +111,7 @@ pub async fn observe_cluster(
     let members = starting::members(kubernetes).await?;
     let (nodes, founded, servers, dns, api_servers, controllers, mut etcd) = futures::try_join!(
         kubernetes.nodes(),
-        kubernetes.founded(),
+        kubernetes.init_objects(),
         kubernetes.servers(),
         kubernetes.dns_pods(),
         kubernetes.flags("kube-apiserver"),

@@ -270,7 +270,7 @@ impl Baseline {
     ///
     /// Each measurement gets a rank-sum test (Wilcoxon-Mann-Whitney), which assumes no distribution and gives an
     /// outlier no extra weight. A weighted Holm correction accounts for the number of tests.
-    pub fn worse(&self, now: &Self, slower: f64) -> Vec<Regression> {
+    pub fn regressions(&self, now: &Self, slower: f64) -> Vec<Regression> {
         let both = self.figures.iter().filter_map(|(figure, before)| {
             let (before, now) = (lengths(before), lengths(now.figures.get(figure)?));
             let alike: Vec<f64> = now.iter().map(|length| length / slower).collect();

@@ -24,7 +24,7 @@ use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::{FaultRecord, Proof};
 use super::object_target::{LocateError, locate};
-use super::operation::in_brief;
+use super::operation::shorten_command;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
 
@@ -96,7 +96,7 @@ impl Injector<'_> {
                 return Ok(FaultRecord::of(scenario, words));
             }
             Fault::Command(command) => {
-                let words = format!("`{}` was run", in_brief(command));
+                let words = format!("`{}` was run", shorten_command(command));
                 return Ok(FaultRecord::of(scenario, words));
             }
             Fault::Node { fault, target } => (*fault, target),

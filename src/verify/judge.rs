@@ -124,7 +124,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     };
     let mut fault = run.fault.clone();
     if let Some(unseen) = inside::unseen(evidence) {
-        fault.weaken(&unseen);
+        fault.add_limitation(&unseen);
     }
     Verdict {
         schema: SCHEMA.to_owned(),

@@ -45,7 +45,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// Whether both the API and etcd were read, and no check found a violation.
-    pub fn sound(&self) -> bool {
+    pub fn is_sound(&self) -> bool {
         self.read
             && self.etcd_read
             && self.lost == 0
@@ -191,7 +191,7 @@ pub struct WatchReport {
 
 impl WatchReport {
     /// Whether every acknowledged write came exactly once, in order and as it was written, and no rejected one.
-    pub fn sound(&self) -> bool {
+    pub fn is_sound(&self) -> bool {
         self.relisted == 0
             && self.missed.is_empty()
             && self.duplicated.is_empty()
@@ -294,7 +294,7 @@ fn delivered<'a>(
         }
         highest = highest.max(delivery.version);
         let kept = stored.get(write.name.as_str());
-        if !faithful(write, delivery, kept) {
+        if !matches_write(write, delivery, kept) {
             report.altered.push(name());
         }
         // Later ones may be stored after the last read.
@@ -322,7 +322,7 @@ fn delivered<'a>(
 }
 
 /// Whether an event matches its write. `kept` is the stored resource version.
-fn faithful(write: &Write, delivery: &Delivery, kept: Option<&u64>) -> bool {
+fn matches_write(write: &Write, delivery: &Delivery, kept: Option<&u64>) -> bool {
     let version = match write.fate {
         Fate::Acknowledged(version) => version == delivery.version,
         _ => kept.is_none_or(|version| *version == delivery.version),

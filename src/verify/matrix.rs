@@ -311,12 +311,16 @@ impl Matrix {
     /// A table for a terminal, with the reasons for every unexpected result.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        let wide = self.cells.iter().map(|cell| cell.what().len()).max();
+        let wide = self
+            .cells
+            .iter()
+            .map(|cell| cell.fault_description().len())
+            .max();
         let wide = wide.unwrap_or(0);
         let targets = self.cells.iter().map(|cell| cell.target.to_string().len());
         let column = targets.fold(18, usize::max);
         for cell in &self.cells {
-            let (what, target) = (cell.what(), cell.target.to_string());
+            let (what, target) = (cell.fault_description(), cell.target.to_string());
             let _ = writeln!(text, "{what:<wide$} {target:<column$} {}", cell.word());
             if !cell.checks.is_empty() {
                 let _ = writeln!(text, "  checks: {}", cell.check_words());
@@ -330,7 +334,12 @@ impl Matrix {
     /// Says how many cells are as expected. Unsupported cells are counted separately, because they prove nothing.
     pub fn headline(&self) -> String {
         let missing = self.cells.iter().filter(|cell| cell.is_skipped()).count();
-        let fine = self.cells.iter().filter(|cell| cell.is_fine()).count() - missing;
+        let fine = self
+            .cells
+            .iter()
+            .filter(|cell| cell.is_as_expected())
+            .count()
+            - missing;
         let text = format!("{fine} of {} as expected", self.cells.len());
         match missing {
             0 => text,
@@ -339,20 +348,20 @@ impl Matrix {
     }
 
     /// Whether every cell is as expected or skipped, and at least one has a result.
-    pub fn is_fine(&self) -> bool {
-        self.cells.iter().any(Cell::is_graded) && self.cells.iter().all(Cell::is_fine)
+    pub fn is_as_expected(&self) -> bool {
+        self.cells.iter().any(Cell::is_graded) && self.cells.iter().all(Cell::is_as_expected)
     }
 
     /// The distinct faults and targets: the rows and columns of the page.
     fn axes(&self) -> (Vec<String>, Vec<&Target>) {
-        let faults = distinct(self.cells.iter().map(Cell::what));
+        let faults = distinct(self.cells.iter().map(Cell::fault_description));
         let targets = distinct(self.cells.iter().map(|cell| &cell.target));
         (faults, targets)
     }
 
     fn cell(&self, what: &str, target: &Target) -> Option<&Cell> {
         let mut cells = self.cells.iter();
-        cells.find(|cell| cell.target == *target && cell.what() == what)
+        cells.find(|cell| cell.target == *target && cell.fault_description() == what)
     }
 }
 

@@ -212,7 +212,7 @@ impl OperationRecord {
             true => String::new(),
             false => format!(": {}", self.last_line),
         };
-        let command = in_brief(&self.command);
+        let command = shorten_command(&self.command);
         match self.status {
             Some(0) => None,
             Some(status) => Some(format!("`{command}` exited with status {status}{output}")),
@@ -222,7 +222,7 @@ impl OperationRecord {
 }
 
 /// Shortens a command for a heading: its first effective line, with an ellipsis if more follows.
-pub(super) fn in_brief(command: &str) -> String {
+pub(super) fn shorten_command(command: &str) -> String {
     const LENGTH: usize = 60;
     let sets_options = |line: &str| line.starts_with("set -") && !line.contains([';', '&']);
     let mut lines = command
@@ -394,9 +394,9 @@ mod tests {
             ("# nothing", "# nothing"),
             ("", ""),
         ] {
-            assert_eq!(in_brief(command), brief);
+            assert_eq!(shorten_command(command), brief);
         }
-        let long = in_brief(&"é ".repeat(100));
+        let long = shorten_command(&"é ".repeat(100));
         assert!(long.chars().count() == 60 && long.ends_with('…'), "{long}");
     }
 

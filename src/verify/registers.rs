@@ -43,7 +43,7 @@ pub struct RegistersReport {
 
 impl RegistersReport {
     /// Whether every register is linearizable and every list is consistent.
-    pub fn sound(&self) -> bool {
+    pub fn is_sound(&self) -> bool {
         self.contradictions.is_empty()
             && self.undecided.is_empty()
             && self.mixed.is_empty()
@@ -58,11 +58,11 @@ pub fn registers(history: &History) -> RegistersReport {
         calls: calls.len() as u64,
         indeterminate: count_open(calls),
         lists: history.lists.len() as u64,
-        behind: lists::behind(history),
+        behind: lists::stale_lists(history),
         ..RegistersReport::default()
     };
     let names: BTreeSet<&str> = calls.iter().map(|call| call.register.as_str()).collect();
-    report.mixed = lists::mixed(history, &names);
+    report.mixed = lists::inconsistent_lists(history, &names);
     for name in names {
         let own = calls.iter().filter(|call| call.register == name);
         let own: Vec<Call> = own.filter(|call| constrains_order(call)).cloned().collect();

@@ -11,7 +11,7 @@ use regent_model::redact::MASK;
 use serde::{Deserialize, Serialize};
 
 use super::object_target::ObjectTarget;
-use super::operation::in_brief;
+use super::operation::shorten_command;
 
 /// The name of [`Fault::RestartLoadBalancer`] in commands, matrices and messages.
 pub const RESTART: &str = "restart-load-balancer";
@@ -129,7 +129,7 @@ impl Scenario {
 
     /// The fault with its argument and hold where they differ from the defaults, such as `packet-loss 30%` or
     /// `pause (5s)`. Baselines store this text.
-    pub fn what(&self) -> String {
+    pub fn fault_description(&self) -> String {
         let what = match &self.fault {
             Fault::Node { fault, .. } => fault.to_string(),
             Fault::RestartLoadBalancer | Fault::Command(_) => self.kind().to_owned(),
@@ -137,11 +137,11 @@ impl Scenario {
         what + &self.length()
     }
 
-    /// Like [`what`](Self::what), with the name that users see.
+    /// Like [`fault_description`](Self::fault_description), with the name that users see.
     pub(super) fn fault_label(&self) -> String {
         match self.fault {
             Fault::RestartLoadBalancer => format!("{RESTART}{}", self.length()),
-            Fault::Node { .. } | Fault::Command(_) => self.what(),
+            Fault::Node { .. } | Fault::Command(_) => self.fault_description(),
         }
     }
 
@@ -165,9 +165,9 @@ impl Scenario {
     /// Describes the intent: `power-cut of etcd-leader`, or the command. The evidence says what really happened.
     pub fn words(&self) -> String {
         match &self.fault {
-            Fault::Command(command) => format!("`{}`", in_brief(command)),
+            Fault::Command(command) => format!("`{}`", shorten_command(command)),
             Fault::Node { .. } | Fault::RestartLoadBalancer => {
-                format!("{} of {}", self.what(), self.target())
+                format!("{} of {}", self.fault_description(), self.target())
             }
         }
     }

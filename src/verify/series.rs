@@ -167,12 +167,12 @@ impl Series {
         let known = |(_, of): &Column| self.figures.iter().any(|figure| of(figure).is_some());
         let mut table = Table::of(&self.figures)
             .left("measurement", 33, |figure| &figure.what)
-            .right("runs", 5, |figure| figure.runs)
-            .right("min", 9, |figure| length(figure.min_ms));
+            .right_aligned("runs", 5, |figure| figure.runs)
+            .right_aligned("min", 9, |figure| length(figure.min_ms));
         for (title, of) in columns.into_iter().filter(known) {
-            table = table.right(title, 22, |it| of(it).map_or_else(String::new, interval));
+            table = table.right_aligned(title, 22, |it| of(it).map_or_else(String::new, interval));
         }
-        let table = table.right("max", 9, |figure| match figure.never {
+        let table = table.right_aligned("max", 9, |figure| match figure.never {
             0 => length(figure.max_ms),
             never => format!("{:>9}  {ENDLESS} in {never}", length(figure.max_ms)),
         });

@@ -11,7 +11,7 @@ use super::fsync;
 use super::in_cluster_probes::every;
 use super::judge::ReasonKind;
 use super::ledger::{Ledger, WatchReport};
-use super::operation::{OperationRecord, in_brief};
+use super::operation::{OperationRecord, shorten_command};
 use super::probe::Probed;
 use super::registers::RegistersReport;
 use super::sample::Probe;
@@ -105,10 +105,10 @@ pub fn short_summary(verdict: &Verdict) -> String {
     let headline = headline(verdict);
     let table = Table::of(&verdict.probes)
         .left("probe", 18, |(probe, _)| probe.title())
-        .right("requests", 8, |(_, it)| it.samples)
-        .right("failed", 7, |(_, it)| it.failed)
-        .right("outage", 9, |(probe, _)| length(verdict.outage_ms(*probe)))
-        .right("resolution", 11, |(probe, _)| {
+        .right_aligned("requests", 8, |(_, it)| it.samples)
+        .right_aligned("failed", 7, |(_, it)| it.failed)
+        .right_aligned("outage", 9, |(probe, _)| length(verdict.outage_ms(*probe)))
+        .right_aligned("resolution", 11, |(probe, _)| {
             resolution(verdict.resolution_ms(*probe))
         });
     let mut text = format!("{headline}\n\n{}", table.text());
@@ -142,12 +142,12 @@ pub fn summary(verdict: &Verdict) -> String {
         let interval_ms = millis(every(verdict.load));
         let table = Table::of(&verdict.inside)
             .left("from pods", 18, |(of, _)| of.title())
-            .right("requests", 9, |(_, it)| it.questions)
-            .right("failed", 7, |(_, it)| it.failed)
-            .right("gap", 9, |(_, it)| seconds(it.silence_ms))
-            .right("resolution", 11, |_| resolution(Some(interval_ms)))
-            .right("in worst 30 s", 16, |(_, it)| unanswered(it))
-            .right("worst node", 10, |(_, it)| &it.node);
+            .right_aligned("requests", 9, |(_, it)| it.questions)
+            .right_aligned("failed", 7, |(_, it)| it.failed)
+            .right_aligned("gap", 9, |(_, it)| seconds(it.silence_ms))
+            .right_aligned("resolution", 11, |_| resolution(Some(interval_ms)))
+            .right_aligned("in worst 30 s", 16, |(_, it)| unanswered(it))
+            .right_aligned("worst node", 10, |(_, it)| &it.node);
         let _ = write!(text, "\n{}", table.text());
     }
     text + &applications(verdict, true) + &indented(facts(verdict))
@@ -180,18 +180,18 @@ fn probe_table(
 ) -> String {
     let table = Table::of(probes)
         .left("probe", 18, |(probe, _)| probe.title())
-        .right("requests", 8, |(_, it)| it.samples)
-        .right("failed", 7, |(_, it)| it.failed)
-        .right("slow", 5, |(_, it)| it.slow)
-        .right("outage", 9, |(probe, it)| length(outage(*probe, it)))
-        .right("resolution", 11, |(probe, _)| {
+        .right_aligned("requests", 8, |(_, it)| it.samples)
+        .right_aligned("failed", 7, |(_, it)| it.failed)
+        .right_aligned("slow", 5, |(_, it)| it.slow)
+        .right_aligned("outage", 9, |(probe, it)| length(outage(*probe, it)))
+        .right_aligned("resolution", 11, |(probe, _)| {
             resolution(resolution_ms(probes, *probe))
         })
-        .right("slowest", 9, |(_, it)| seconds(it.max_ms))
-        .right("gap", 9, |(_, it)| seconds(it.longest_gap_ms))
-        .right("p50", 9, |(_, it)| milliseconds(it.p50_ms))
-        .right("p99", 9, |(_, it)| milliseconds(it.p99_ms))
-        .right("late (p99)", 11, |(_, it)| {
+        .right_aligned("slowest", 9, |(_, it)| seconds(it.max_ms))
+        .right_aligned("gap", 9, |(_, it)| seconds(it.longest_gap_ms))
+        .right_aligned("p50", 9, |(_, it)| milliseconds(it.p50_ms))
+        .right_aligned("p99", 9, |(_, it)| milliseconds(it.p99_ms))
+        .right_aligned("late (p99)", 11, |(_, it)| {
             milliseconds(it.late_starts.p99_ms)
         });
     format!("\n{}", table.text())
@@ -344,7 +344,10 @@ fn resent(probes: &BTreeMap<Probe, ProbeReport>) -> Option<String> {
 fn concurrent_command(during: &[OperationRecord]) -> Option<String> {
     let (first, again) = during.split_first()?;
     Some(match first.failure() {
-        None => format!("`{}` succeeded despite the fault", in_brief(&first.command)),
+        None => format!(
+            "`{}` succeeded despite the fault",
+            shorten_command(&first.command)
+        ),
         Some(failure) if again.is_empty() => failure,
         Some(failure) => format!("{failure}; it was run again after the fault"),
     })

@@ -20,11 +20,11 @@ impl<R: Copy> Table<R> {
     /// Adds a left-aligned column, after two spaces.
     pub(crate) fn left<T: Display>(self, title: &str, width: usize, cell: impl Fn(R) -> T) -> Self {
         let padded = |text: &str| format!(" {text:<width$}");
-        self.right(&padded(title), 0, |row| padded(&cell(row).to_string()))
+        self.right_aligned(&padded(title), 0, |row| padded(&cell(row).to_string()))
     }
 
     /// Adds a right-aligned column, after one space.
-    pub(crate) fn right<T: Display>(
+    pub(crate) fn right_aligned<T: Display>(
         mut self,
         title: &str,
         width: usize,

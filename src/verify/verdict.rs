@@ -254,7 +254,7 @@ pub struct InsideReport {
 
 impl InsideReport {
     /// Combines two nodes' reports, taking the worse of each measurement.
-    pub(super) fn worse(self, other: Self) -> Self {
+    pub(super) fn worst_of(self, other: Self) -> Self {
         let (share, on) = match other.unanswered_share > self.unanswered_share {
             true => (other.unanswered_share, other.unanswered_on.clone()),
             false => (self.unanswered_share, self.unanswered_on.clone()),

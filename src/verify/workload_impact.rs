@@ -43,11 +43,11 @@ use super::observation::Observation;
 pub(super) fn of_run(evidence: &Evidence) -> Option<WorkloadImpact> {
     let (run, lines) = (&evidence.run, &evidence.optional.workloads);
     let is_wanted = !lines.is_empty() || !run.workload_budgets.is_empty();
-    is_wanted.then(|| so_far(run, &evidence.events, lines))?
+    is_wanted.then(|| of_unfinished_run(run, &evidence.events, lines))?
 }
 
 /// Like [`of_run`], for a run that is in progress.
-pub(super) fn so_far(
+pub(super) fn of_unfinished_run(
     run: &RunRecord,
     events: &[Observation],
     lines: &[Line],

@@ -101,7 +101,7 @@ pub fn keeps_data(verdict: &Value) -> Result<bool> {
         relisted: 0,
         ..watch
     };
-    Ok(ledger.read && ledger.sound() && watch.sound() && registers.sound())
+    Ok(ledger.read && ledger.is_sound() && watch.is_sound() && registers.is_sound())
 }
 
 /// One figure of each probe.

@@ -97,7 +97,7 @@ fn is_worse_together(lab: &Lab, results: &[Value]) -> Result<bool> {
         .filter_map(|result| result["calibration_ms"].as_f64())
         .collect();
     Ok(!before
-        .worse(
+        .regressions(
             &serde_json::from_value(merged)?,
             before.slower(&calibrations)?,
         )

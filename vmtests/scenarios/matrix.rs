@@ -51,7 +51,7 @@ pub fn an_interrupted_matrix_resumes(lab: &Lab) -> Result {
     let directory = directory.ok_or_else(|| format!("expected how to resume in {output}"))?;
 
     let matrix = complete(lab, &format!("verify --resume {directory}"))?;
-    let fine = Vec::from_iter(matrix.cells.iter().map(Cell::is_fine));
+    let fine = Vec::from_iter(matrix.cells.iter().map(Cell::is_as_expected));
     expect(fine == [true, false, true], matrix.text())?;
     let cells = [
         r#"failures="1""#,
@@ -80,7 +80,7 @@ pub fn a_matrix_goes_on_from_a_snapshot(lab: &Lab) -> Result {
     lab.store("since")?;
     let matrix = run_open_cells(lab, VERIFY)?;
     expect(
-        matrix.cells.last().is_some_and(Cell::is_fine),
+        matrix.cells.last().is_some_and(Cell::is_as_expected),
         matrix.text(),
     )?;
     lacks(lab.run("kubectl get configmaps")?, "since")?;
@@ -104,7 +104,7 @@ pub fn the_matrix_of_twins_is_as_expected(lab: &Lab) -> Result {
 fn is_as_expected(lab: &Lab, line: &str) -> Result {
     let matrix = complete(lab, line)?;
     println!("{}\n{}", matrix.headline(), matrix.markdown());
-    expect(matrix.is_fine(), matrix.text())
+    expect(matrix.is_as_expected(), matrix.text())
 }
 
 fn grade(cell: &Cell) -> Option<Grade> {

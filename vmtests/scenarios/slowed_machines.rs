@@ -50,7 +50,7 @@ pub fn three_control_plane_vms_lose_their_leader(lab: &Lab) -> Result {
     expect(is_valid, format!("a valid run: {reasons:?}"))?;
     let is_checked = ledger.acknowledged > 0 && ledger.read && ledger.etcd_read;
     expect(
-        is_checked && ledger.sound() && verdict.registers.sound(),
+        is_checked && ledger.is_sound() && verdict.registers.is_sound(),
         format!("no lost write: {ledger:?}, {reasons:?}"),
     )?;
     let writes = verdict.probes.get(&Probe::Write).ok_or("no writes")?;

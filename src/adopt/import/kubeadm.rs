@@ -147,19 +147,19 @@ impl Converter<'_> {
         format!("{}.{path}", self.kind)
     }
 
-    fn carry(&mut self, from: &str, to: &str) {
+    fn move_key(&mut self, from: &str, to: &str) {
         let (setting, value) = (self.setting(from), take(&mut self.input, from));
         self.draft.set(&setting, to, value);
     }
 
-    fn leave(&mut self, path: &str, reason: &str) {
+    fn omit_with_reason(&mut self, path: &str, reason: &str) {
         let (setting, value) = (self.setting(path), take(&mut self.input, path));
         self.draft.omit_value(&setting, &value, reason);
     }
 
     fn cluster(&mut self) {
         drop_defaults(&mut self.input, &CLUSTER_DEFAULTS);
-        self.carry("clusterName", "name");
+        self.move_key("clusterName", "name");
         if let Some(version) = scalar(&take(&mut self.input, "kubernetesVersion")) {
             self.draft
                 .set_version(&self.setting("kubernetesVersion"), &version);
@@ -172,10 +172,10 @@ impl Converter<'_> {
             .map(|path| (self.setting(path), take(&mut self.input, path)));
         self.draft
             .set_ranges((&pods.0, pods.1), (&services.0, services.1));
-        self.carry("networking.dnsDomain", "network.dnsDomain");
-        self.carry("certificatesDir", "kubeadm.certificatesDir");
-        self.carry("etcd.local.dataDir", "kubeadm.etcdDataDir");
-        self.carry("imageRepository", "kubeadm.imageRepository");
+        self.move_key("networking.dnsDomain", "network.dnsDomain");
+        self.move_key("certificatesDir", "kubeadm.certificatesDir");
+        self.move_key("etcd.local.dataDir", "kubeadm.etcdDataDir");
+        self.move_key("imageRepository", "kubeadm.imageRepository");
         self.names();
         for component in ["apiServer", "controllerManager", "scheduler"] {
             let volumes = take_list(&mut self.input, &format!("{component}.extraVolumes"));
@@ -183,8 +183,8 @@ impl Converter<'_> {
             self.volumes(component, volumes);
         }
         self.flags("etcd.local.extraArgs", "etcd", &[]);
-        self.leave("etcd.external", "to use an existing etcd, set `etcd.external` with local copies of its client certificate");
-        self.leave("encryptionAlgorithm", "regent's clusters use ECDSA-P256");
+        self.omit_with_reason("etcd.external", "to use an existing etcd, set `etcd.external` with local copies of its client certificate");
+        self.omit_with_reason("encryptionAlgorithm", "regent's clusters use ECDSA-P256");
     }
 
     /// Carries the certificate names over. The endpoint's name becomes one, so that it can point to the new cluster.
@@ -243,7 +243,7 @@ impl Converter<'_> {
             && !is_output_flag(name)
             && !name.ends_with("prefix")
             && !ON_EVERY_NODE.iter().any(|it| value.starts_with(it));
-        if is_input && !self.supply(&setting, component, value.into(), volumes) {
+        if is_input && !self.supply_file(&setting, component, value.into(), volumes) {
             let reason = format!(
                 "the nodes would lack {value}; add the flag again with an entry in `kubeadm.files`"
             );
@@ -253,7 +253,7 @@ impl Converter<'_> {
     }
 
     /// Whether the nodes will have a file that a flag names. A file of that name next to the input is copied there.
-    fn supply(
+    fn supply_file(
         &mut self,
         setting: &str,
         component: &str,
@@ -307,9 +307,9 @@ impl Converter<'_> {
             None if is_worker => "workers",
             None => "controlPlane",
         };
-        self.carry("localAPIEndpoint.bindPort", "kubeadm.bindPort");
+        self.move_key("localAPIEndpoint.bindPort", "kubeadm.bindPort");
         for (path, reason) in DECIDED_BY_REGENT {
-            self.leave(path, reason);
+            self.omit_with_reason(path, reason);
         }
         let path = "nodeRegistration.kubeletExtraArgs";
         for (name, value) in self.take_flags(path) {
@@ -389,11 +389,11 @@ impl Converter<'_> {
 
     fn kubelet(&mut self) {
         drop_defaults(&mut self.input, &KUBELET_DEFAULTS);
-        self.leave(
+        self.omit_with_reason(
             "clusterDNS",
             "kubeadm derives it from `network.serviceSubnet`",
         );
-        self.leave("resolvConf", "each node uses its own resolver's file");
+        self.omit_with_reason("resolvConf", "each node uses its own resolver's file");
         let fields = self.input.as_object_mut().map(std::mem::take);
         for (name, mut value) in fields.into_iter().flatten() {
             drop_unset(&mut value, |it| *it == "0s");

@@ -26,7 +26,7 @@ impl Access<'_> {
     /// # Errors
     /// When the kubeconfig cannot be loaded, or its server does not resolve.
     pub async fn endpoint(self) -> Result<Endpoint, KubernetesError> {
-        led_to(&self.config().await?).await
+        resolve_server(&self.config().await?).await
     }
 
     /// The endpoint for load clients, which authenticate only with a certificate.
@@ -46,7 +46,7 @@ impl Access<'_> {
             return Err(KubernetesError::Token);
         }
         Expiry::of(user, false).check()?;
-        led_to(&config).await
+        resolve_server(&config).await
     }
 
     /// A client of its API.
@@ -96,7 +96,7 @@ impl Access<'_> {
 }
 
 /// Resolves a configuration's server.
-async fn led_to(config: &kube::Config) -> Result<Endpoint, KubernetesError> {
+async fn resolve_server(config: &kube::Config) -> Result<Endpoint, KubernetesError> {
     let url = &config.cluster_url;
     // An IPv6 address is in brackets.
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);

@@ -49,7 +49,7 @@ impl Kubernetes {
 impl KubernetesError {
     /// Whether a write may succeed later: its kind is not served yet, its namespace is still being deleted, or the
     /// control plane is busy.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self.of_request() {
             Some(kube::Error::Api(status)) => {
                 matches!(status.code, 404 | 405 | 409 | 429 | 500..)

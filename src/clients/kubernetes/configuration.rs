@@ -240,7 +240,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// When the API does not answer.
-    pub async fn tell(
+    pub async fn write_kubeadm_settings(
         &self,
         settings: &KubeadmSettings,
         plan: &Plan,

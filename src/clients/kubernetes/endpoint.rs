@@ -34,7 +34,7 @@ pub struct Founded {
 impl Founded {
     /// The phases of `kubeadm init` whose objects all exist, and that would only overwrite a user's edits. Empty if
     /// kubeadm's last object is missing, because an interrupted `init` may have left a phase half done.
-    pub fn needless(&self) -> Vec<&'static str> {
+    pub fn completed_phases(&self) -> Vec<&'static str> {
         const PHASES: [(&str, &str); 4] = [
             ("upload-config/kubeadm", "kubeadm-config"),
             ("upload-config/kubelet", "kubelet-config"),
@@ -137,7 +137,7 @@ const DISCOVERY: &str = "cluster-info";
 
 impl Kubernetes {
     /// Reads the objects that `kubeadm init` creates.
-    pub async fn founded(&self) -> Result<Founded, KubernetesError> {
+    pub async fn init_objects(&self) -> Result<Founded, KubernetesError> {
         let maps = |namespace| self.api::<ConfigMap>(namespace);
         let error = failed("return kubeadm's objects");
         let deployments: Api<Deployment> = self.api(SYSTEM);
@@ -219,7 +219,7 @@ impl Kubernetes {
     }
 
     /// Writes this CA certificate (PEM) into `cluster-info`, so that joining nodes trust it.
-    pub async fn vouch_for(&self, ca: &[u8]) -> Result<(), KubernetesError> {
+    pub async fn publish_ca(&self, ca: &[u8]) -> Result<(), KubernetesError> {
         const TRUSTED: &str = "certificate-authority-data: ";
         let ca = STANDARD.encode(ca);
         let to = |text: &str| {
@@ -345,7 +345,7 @@ mod tests {
                 missing,
                 ..Founded::default()
             };
-            founded.needless()
+            founded.completed_phases()
         };
         let others = [
             "upload-config/kubeadm",

@@ -95,7 +95,7 @@ impl Kubernetes {
     }
 
     /// Undoes [`record_drain`](Self::record_drain). A Node that was cordoned before stays cordoned.
-    pub async fn stay(&self, node: &str) -> Result<(), KubernetesError> {
+    pub async fn undo_drain(&self, node: &str) -> Result<(), KubernetesError> {
         let now = self.node(node).await?;
         let cordoned = now.is_some_and(|now| now.annotations().contains_key(CORDONED));
         let patch = json!({
@@ -118,7 +118,7 @@ impl Kubernetes {
     /// Deletes the DaemonSet and static pods of a deleted Node. Services would route to them until the garbage
     /// collector runs, 40 s later. Other pods are left to it: no replacement may start before they have certainly
     /// stopped.
-    pub async fn forget_daemons(&self, node: &str) -> Result<(), KubernetesError> {
+    pub async fn delete_daemon_set_pods(&self, node: &str) -> Result<(), KubernetesError> {
         let at_once = DeleteParams::default().grace_period(0);
         let pods = self.hosted(node).await?.into_iter();
         for pod in pods.filter(|pod| pod.fate == Fate::Stays) {

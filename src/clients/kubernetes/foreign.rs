@@ -18,7 +18,7 @@ pub fn installs_cni(daemons: &Value) -> bool {
 impl Kubernetes {
     /// Deletes the CNI plugin's DaemonSets, and the objects that `kubeadm init` made for the original nodes. `kubeadm
     /// init` creates the latter again.
-    pub async fn forget_servers(&self) -> Result<(), KubernetesError> {
+    pub async fn delete_objects_of_original_nodes(&self) -> Result<(), KubernetesError> {
         let all: Api<DaemonSet> = Api::all(self.client());
         for daemons in self.list(all, "", "list DaemonSets").await? {
             if let (true, Some(namespace)) = (installs_cni(&json!(daemons)), daemons.namespace()) {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::node_metadata::{JOINING, is_bound_to, is_controller_taint};
-use super::schedulable::{closed, transition};
+use super::schedulable::{closed, schedulability_changes};
 use super::status::taint_in_words;
 use super::{Kubernetes, KubernetesError, NodeStatus, failed};
 
@@ -138,7 +138,7 @@ impl LabelsAndTaints {
 impl NodeStatus {
     /// True if a Node has the planned labels and taints, and none that were dropped since the plan `before`.
     pub fn has_labels_and_taints(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
-        let (node, before) = transition(node, before);
+        let (node, before) = schedulability_changes(node, before);
         let label = |(key, value): (&String, _)| self.labels.get(key) == Some(value);
         let taint = |taint: &Taint| self.taints.contains(&written(taint));
         let left = before.as_ref().is_some_and(|before| {
@@ -174,7 +174,7 @@ impl Kubernetes {
         let api: Api<Node> = Api::all(self.client());
         let known = api.get(node.name.as_str()).await;
         let known = known.map_err(failed("return a Node"))?;
-        let (node, before) = transition(node, before);
+        let (node, before) = schedulability_changes(node, before);
         let (node, before) = (&node, before.as_ref());
         let labels = before.into_iter().flat_map(|before| &before.labels);
         let mut labels: BTreeMap<_, _> = labels.map(|(key, _)| (key, None)).collect();

@@ -61,7 +61,10 @@ impl Kubernetes {
 
     /// Returns the objects that were written through an API, each with its field manager: `kube-system/demo
     /// (kubectl-create)`.
-    pub async fn written_through(&self, api: &RemovedApi) -> Result<Vec<String>, KubernetesError> {
+    pub async fn objects_written_through(
+        &self,
+        api: &RemovedApi,
+    ) -> Result<Vec<String>, KubernetesError> {
         let what = failed("list the objects of a deprecated API");
         let path = format!("/apis/{}/{}/{}", api.group, api.version, api.resource);
         let request = http_get(&path).map_err(what)?;

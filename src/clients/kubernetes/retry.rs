@@ -18,7 +18,7 @@ use super::KubernetesError;
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The first and the longest pause of [`again`], and the number of retries: half a minute in all.
+/// The first and the longest pause of [`retry_policy`], and the number of retries: half a minute in all.
 const BACKOFF: (Duration, Duration, u32) = (Duration::from_millis(50), Duration::from_secs(5), 11);
 
 /// The number of retries, and their pause, after an expired API server certificate. A load balancer keeps using such a
@@ -76,7 +76,7 @@ pub(super) fn has_expired(error: &(dyn Error + 'static)) -> bool {
     clippy::expect_used,
     reason = "the first wait is shorter than the longest"
 )]
-pub(super) fn again() -> Retry {
+pub(super) fn retry_policy() -> Retry {
     let (first, longest, times) = BACKOFF;
     Retry {
         unready: RetryPolicy::new(first, longest, times, false).expect("waits in order"),
@@ -160,7 +160,7 @@ mod tests {
         let is_retried = |why: rustls::Error| {
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, why));
             let mut answer = Err::<Response<()>, BoxError>(wrapped.into());
-            let again = again().retry(&mut Request::new(Body::empty()), &mut answer);
+            let again = retry_policy().retry(&mut Request::new(Body::empty()), &mut answer);
             again.is_some()
         };
         assert!(is_retried(rustls::Error::InvalidCertificate(Expired)));
@@ -177,7 +177,7 @@ mod tests {
         let answer = Response::builder().status(503);
         let answer = answer.header("Retry-After", "3600").body(()).unwrap();
         let mut answer = Ok::<_, BoxError>(answer);
-        let (mut policy, mut waited) = (again(), Duration::ZERO);
+        let (mut policy, mut waited) = (retry_policy(), Duration::ZERO);
         while let Some(pause) = policy.retry(&mut request, &mut answer) {
             waited += pause.deadline() - tokio::time::Instant::now();
         }

@@ -9,7 +9,7 @@ use super::labels::{UNBALANCED, by_file};
 ///
 /// A schedulable node always loses kubeadm's taint and its exclusion from load balancers. Any other node gets them only
 /// when it stops being schedulable, so that they stay removed where a user has removed them.
-pub(super) fn transition(
+pub(super) fn schedulability_changes(
     node: &NodePlan,
     before: Option<&NodePlan>,
 ) -> (NodePlan, Option<NodePlan>) {

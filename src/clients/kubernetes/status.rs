@@ -154,11 +154,11 @@ impl Rollout {
 
     /// Whether every wanted replica is there.
     pub fn complete(self) -> bool {
-        self.complete_but(0)
+        self.is_complete_except(0)
     }
 
     /// Whether every wanted replica is there, except for `homeless` replicas that no node can run.
-    pub fn complete_but(self, homeless: usize) -> bool {
+    pub fn is_complete_except(self, homeless: usize) -> bool {
         let available = usize::try_from(self.available).unwrap_or(0);
         let wanted = usize::try_from(self.wanted).unwrap_or(0);
         self.observed && available + homeless >= wanted

@@ -98,7 +98,7 @@ impl Session<'_> {
             ownership::require_root_for(plan)?;
         }
         let request = Request::new(&self.store, plan, self.running_image(plan), &self.events)?;
-        let request = request.needing(needs);
+        let request = request.with_needs(needs);
         Ok(self.blocking(BUILD_INTERRUPTED, move || request.complete(image))??)
     }
 

@@ -89,7 +89,7 @@ pub fn run(session: &Session<'_>, options: &Options, request: &Request) -> Resul
             source,
         });
     }
-    let passed = matrix.is_fine();
+    let passed = matrix.is_as_expected();
     Ok((matrix, passed))
 }
 

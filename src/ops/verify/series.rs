@@ -85,7 +85,7 @@ where
         if let Some(path) = &request.save {
             now.write(path).map_err(|error| VerificationError::WriteBaseline(error.into()))?;
         }
-        let regressions = baseline.map(|baseline| baseline.worse(&now, slower));
+        let regressions = baseline.map(|baseline| baseline.regressions(&now, slower));
         let of_checks = baseline.map(|baseline| baseline.worse_checks(&now, slower)).unwrap_or_default();
         if let Some(regressions) = &regressions {
             warn_of_unmatched_checks(session, baseline)?;
@@ -111,7 +111,11 @@ impl Request {
 
     /// The fault and target, as a baseline stores them.
     fn name(&self) -> String {
-        format!("{} {}", self.scenario.what(), self.scenario.target())
+        format!(
+            "{} {}",
+            self.scenario.fault_description(),
+            self.scenario.target()
+        )
     }
 
     /// Checks the request, locks the cluster and reads the baseline.

@@ -133,7 +133,7 @@ pub(super) async fn is_dns_rolled_out(
     // If the owner has pinned CoreDNS, not every replica may be schedulable.
     let is_rolled_out = |dns: Rollout| match dns.pinned {
         true => dns.observed && dns.available > 0,
-        false => dns.complete_but(closed),
+        false => dns.is_complete_except(closed),
     };
     Ok(kubernetes.dns().await?.is_some_and(is_rolled_out))
 }
@@ -215,7 +215,7 @@ pub(crate) async fn upgrade(
     kubernetes: &Kubernetes,
 ) -> Result<(), ReconcileError> {
     let plan = &site.plan;
-    let founded = retry(|| kubernetes.founded()).await?;
+    let founded = retry(|| kubernetes.init_objects()).await?;
     if plan.kubernetes.minor == 34 {
         // The cluster may come from a version without this setting.
         let nodes = retry(|| kubernetes.nodes()).await?;

@@ -294,7 +294,7 @@ impl<'a> Reconciler<'a> {
             }
             Action::Stay(node) => {
                 let kubernetes = connect_api(site).await?;
-                Ok(retry(|| kubernetes.stay(node.as_str())).await?)
+                Ok(retry(|| kubernetes.undo_drain(node.as_str())).await?)
             }
             Action::Connectivity => connectivity::check(site).await,
             Action::Authority(node) => control_plane::create_ca(site, node).await,
@@ -313,7 +313,7 @@ impl<'a> Reconciler<'a> {
             Action::Configuration => {
                 let settings = KubeadmSettings::of(&site.plan)?;
                 let kubernetes = connect_api(site).await?;
-                Ok(retry(|| kubernetes.tell(&settings, &site.plan)).await?)
+                Ok(retry(|| kubernetes.write_kubeadm_settings(&settings, &site.plan)).await?)
             }
             Action::KubeletAccess => {
                 let kubernetes = connect_api(site).await?;

@@ -135,7 +135,7 @@ pub(crate) async fn announce(site: &Site, kubernetes: &Kubernetes) -> Result<(),
     let server = server(&site.plan);
     retry(|| kubernetes.point_to(&server)).await?;
     let place = KubeadmSettings::place(&site.plan)?;
-    Ok(retry(|| kubernetes.tell(&place, &site.plan)).await?)
+    Ok(retry(|| kubernetes.write_kubeadm_settings(&place, &site.plan)).await?)
 }
 
 #[cfg(test)]

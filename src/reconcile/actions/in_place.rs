@@ -95,7 +95,7 @@ pub(crate) async fn upgrade(
     };
     // A disruption budget blocks one pod, and the evicted ones may have no other node to run on.
     if matches!(drained, Err(ReconcileError::Drain { .. }))
-        && let Err(error) = kubernetes.stay(name.as_str()).await
+        && let Err(error) = kubernetes.undo_drain(name.as_str()).await
     {
         site.events
             .warn(format!("{name} is still cordoned: {}", chain(&error)));

@@ -99,6 +99,6 @@ fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
 
 /// See [`Founded::needless`](regent_clients::kubernetes::Founded::needless). Empty if the API does not answer.
 async fn completed_phases(site: &Site) -> Vec<&'static str> {
-    let founded = async { connect_api(site).await?.founded().await }.await;
-    founded.map_or_else(|_| Vec::new(), |founded| founded.needless())
+    let founded = async { connect_api(site).await?.init_objects().await }.await;
+    founded.map_or_else(|_| Vec::new(), |founded| founded.completed_phases())
 }

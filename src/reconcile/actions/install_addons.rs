@@ -163,7 +163,7 @@ async fn retry_for_object<T, F: Future<Output = Result<T, KubernetesError>>>(
             Ok(Err(error)) => {
                 // An API server that has just started denies every request.
                 let warming_up = error.is_forbidden() && node_time::since(started) < WARM_UP;
-                if !(error.may_pass() || warming_up) || !wait.pause_for_retry().await {
+                if !(error.is_transient() || warming_up) || !wait.pause_for_retry().await {
                     break chain(&error);
                 }
             }

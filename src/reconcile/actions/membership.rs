@@ -248,7 +248,7 @@ pub(crate) async fn delete_node(
     })
     .await?;
     // If this fails, the garbage collector deletes the pods.
-    let _ = retry(|| kubernetes.forget_daemons(node.as_str())).await;
+    let _ = retry(|| kubernetes.delete_daemon_set_pods(node.as_str())).await;
     let gone = wait::until(FINALIZER_TIMEOUT, Duration::from_millis(500), async || {
         let held = retry(|| kubernetes.holds_node(node.as_str()));
         let held = held.await.map_err(|error| chain(&error))?;

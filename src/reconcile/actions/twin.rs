@@ -15,7 +15,7 @@ use crate::{ReconcileError, defragment};
 /// have other names in the twin. Labels and taints are kept.
 pub(crate) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
     let kubernetes = connect_api(site).await?;
-    retry(|| kubernetes.forget_servers()).await?;
+    retry(|| kubernetes.delete_objects_of_original_nodes()).await?;
     for node in retry(|| kubernetes.nodes()).await? {
         let name = node.name.clone();
         let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));

@@ -87,7 +87,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
         })
     };
     let (founded, of_nodes, of_pods, manifests) =
-        futures::join!(kubernetes.founded(), of_nodes, of_pods, applied);
+        futures::join!(kubernetes.init_objects(), of_nodes, of_pods, applied);
     let (founded, (ready, nodes, leases)) = (founded?, of_nodes?);
     let mut api = ApiObservation {
         ready,

@@ -57,7 +57,7 @@ async fn uncordon(site: &Site) -> Result<Vec<NodeStatus>, ReconcileError> {
         leaving => leaving.is_some(),
     };
     for node in nodes.iter().filter(can_run_pods) {
-        if let Err(error) = retry_within(API_RETRY, || kubernetes.stay(&node.name)).await {
+        if let Err(error) = retry_within(API_RETRY, || kubernetes.undo_drain(&node.name)).await {
             site.events
                 .warn(format!("cannot uncordon {}: {}", node.name, chain(&error)));
         }

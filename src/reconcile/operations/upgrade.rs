@@ -249,7 +249,7 @@ pub(crate) async fn images_of_addons(
     let ask = async || {
         let kubernetes = connect_api(site).await?;
         let by_nftables = kubernetes.proxies_by_nftables().await?;
-        Ok::<_, KubernetesError>((kubernetes.founded().await?, by_nftables))
+        Ok::<_, KubernetesError>((kubernetes.init_objects().await?, by_nftables))
     };
     let Ok((founded, by_nftables)) = wait::until(timeout, PAUSE, ask).await else {
         return Ok(Vec::new());

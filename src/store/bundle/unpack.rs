@@ -259,7 +259,7 @@ impl<'a> Reader<'a> {
             let targets = targets.get(content).map_or(&[][..], Vec::as_slice);
             let first = targets.first().map(|(path, _)| path.as_path());
             self.read_one(*content, first, &mut report)?;
-            spread(targets)?;
+            copy_to_other_targets(targets)?;
         }
         progress.add(unreported);
         match self
@@ -312,7 +312,7 @@ fn broken(origin: &str) -> impl FnOnce(io::Error) -> BundleError {
 }
 
 /// Copies or links the first target, which has the content, to the others, and gives each its attributes.
-fn spread(targets: &[Target<'_>]) -> Result<(), FileError> {
+fn copy_to_other_targets(targets: &[Target<'_>]) -> Result<(), FileError> {
     let mut inodes = BTreeMap::new();
     let mut unique = Vec::new();
     for (path, of_tree) in targets {

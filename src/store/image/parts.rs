@@ -40,18 +40,18 @@ impl Parts {
 
     /// Returns the derivations that a node needs, and their main inputs.
     pub fn named(&self) -> Vec<Arc<Derivation>> {
-        let mut all = self.tops();
+        let mut all = self.root_derivations();
         all.extend(self.built_from.iter().cloned());
         all
     }
 
     /// Returns all derivations including downloads, inputs first.
     pub fn closure(&self) -> Vec<Arc<Derivation>> {
-        Derivation::closure(&self.tops())
+        Derivation::closure(&self.root_derivations())
     }
 
     /// The derivations that a node needs.
-    pub fn tops(&self) -> Vec<Arc<Derivation>> {
+    pub fn root_derivations(&self) -> Vec<Arc<Derivation>> {
         let mut tops = vec![&self.node_root, &self.containerd];
         if let Some(machine) = &self.machine {
             tops.extend([&machine.kernel, &machine.initrd, &machine.disk]);

@@ -62,7 +62,11 @@ fn runs(noise: &mut Noise, count: usize, more: f64) -> Baseline {
 fn a_cluster_that_has_not_changed_is_seldom_called_worse() {
     let mut noise = Noise(1);
     let before = runs(&mut noise, 30, 0.0);
-    let mut alarm = || !before.worse(&runs(&mut noise, 10, 0.0), 1.0).is_empty();
+    let mut alarm = || {
+        !before
+            .regressions(&runs(&mut noise, 10, 0.0), 1.0)
+            .is_empty()
+    };
     let alarms = (0..40).filter(|_| alarm()).count();
     assert!(alarms <= 2, "{alarms} of 40");
 }
@@ -103,7 +107,7 @@ fn real_runs_of_an_unchanged_cluster_are_seldom_called_worse() {
             let calibrations = runs.iter().map(|run| CALIBRATIONS[(run - 20) / 3]);
             let calibrations: Vec<_> = calibrations.filter(|_| calibrated).collect();
             let slower = before.slower(&calibrations).unwrap();
-            !before.worse(&real(runs, identity), slower).is_empty()
+            !before.regressions(&real(runs, identity), slower).is_empty()
         };
         later.chunks(at_once).filter(alarms).count()
     };
@@ -118,7 +122,7 @@ fn found(writes: fn(f64) -> f64) -> usize {
         let mut all: Vec<usize> = (0..140).collect();
         all.sort_by_cached_key(|_| noise.even().to_bits());
         let (before, now) = (real(&all[..30], identity), real(&all[30..40], writes));
-        let worse = before.worse(&now, 1.0);
+        let worse = before.regressions(&now, 1.0);
         worse.iter().any(|one| one.figure == Budget::WriteOutage)
     };
     (0..40).filter(|_| gate()).count()
@@ -185,7 +189,7 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
     let now = runs(&mut noise, 10, 500.0);
     let worse = |calibrations: &[f64]| {
         let slower = before.slower(calibrations).unwrap();
-        (slower, before.worse(&now, slower).len())
+        (slower, before.regressions(&now, slower).len())
     };
     // A faster host excuses nothing, and neither does one without a calibration.
     assert_eq!(worse(&[15.0]), (1.0, 1));
@@ -283,7 +287,11 @@ fn what_cannot_be_compared_is_refused() {
 fn what_is_worse_is_told_with_its_figures() {
     let mut noise = Noise(4);
     let before = runs(&mut noise, 20, 0.0);
-    let text = format_regressions(&before.worse(&runs(&mut noise, 10, 1200.0), 1.0), &[], 1.0);
+    let text = format_regressions(
+        &before.regressions(&runs(&mut noise, 10, 1200.0), 1.0),
+        &[],
+        1.0,
+    );
     let (head, line) = text.split_once('\n').unwrap();
     assert_eq!(head, "worse than the baseline:");
     assert!(line.starts_with("  outage of writes: 1."), "{line}");

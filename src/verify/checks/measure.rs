@@ -168,7 +168,7 @@ impl<'a> Recorded<'a> {
         let is_cut_short = self.is_unobserved(Window::new(last, self.until));
         let (mut success, mut waits) = (None::<Moment>, Vec::new());
         for attempt in attempts.iter().rev() {
-            if attempt.is_good() {
+            if attempt.succeeded() {
                 success = Some(success.map_or(attempt.end, |end| end.min(attempt.end)));
             }
             if self.counts(attempt) && (attempt.has_failed() || attempt.is_slow()) {
@@ -199,11 +199,11 @@ impl<'a> Recorded<'a> {
                 break;
             }
             while let Some(attempt) = counted.get(next).filter(|attempt| attempt.start < end) {
-                failed += usize::from(!attempt.is_good());
+                failed += usize::from(!attempt.succeeded());
                 next += 1;
             }
             worst = worst.max(failed as f64 / next.saturating_sub(index).max(1) as f64);
-            failed = failed.saturating_sub(usize::from(!first.is_good()));
+            failed = failed.saturating_sub(usize::from(!first.succeeded()));
         }
         worst
     }
@@ -242,7 +242,7 @@ impl<'a> Recorded<'a> {
             unobserved_ms: self
                 .longest_unobserved()
                 .map_or(0.0, |gap| millis(gap.length())),
-            first_failure: failed.first().map(|attempt| attempt.why()),
+            first_failure: failed.first().map(|attempt| attempt.reason()),
             ledger: (definition.kind == "ledger").then(|| self.ledger()),
             ..CheckReport::default()
         };
@@ -254,7 +254,7 @@ impl<'a> Recorded<'a> {
     }
 
     fn ledger(&self) -> CheckLedger {
-        let list = self.list.filter(|(attempt, _)| attempt.is_good());
+        let list = self.list.filter(|(attempt, _)| attempt.succeeded());
         let stored: Option<BTreeSet<u64>> =
             list.map(|(_, records)| records.iter().copied().collect());
         let mut ledger = CheckLedger {
@@ -267,7 +267,7 @@ impl<'a> Recorded<'a> {
             };
             let is_stored = stored.as_ref().map(|stored| stored.contains(&number));
             ledger.writes += 1;
-            if !attempt.is_good() {
+            if !attempt.succeeded() {
                 ledger.indeterminate += 1;
                 ledger.indeterminate_stored += u64::from(is_stored == Some(true));
                 continue;
@@ -324,13 +324,13 @@ impl<'a> Recorded<'a> {
         let fault = self.phases.command.or(self.phases.fault);
         let is_before = |attempt: &&&Attempt| fault.is_none_or(|fault| attempt.end < fault);
         let before = || self.observed.iter().filter(is_before);
-        let ready = self.ready.filter(|_| before().any(|it| it.is_good()));
+        let ready = self.ready.filter(|_| before().any(|it| it.succeeded()));
         let Some(ready) = ready else {
             let never = || " did not run before the fault".to_owned();
             return self.phases.fault.map(|_| never());
         };
         let failed = before().find(|it| it.start >= ready && it.has_failed())?;
-        Some(format!(" failed before the fault: {}", failed.why()))
+        Some(format!(" failed before the fault: {}", failed.reason()))
     }
 
     /// Says why a check within its limits still cannot pass: it was unobserved for so long that it may have exceeded them.
@@ -347,7 +347,7 @@ impl<'a> Recorded<'a> {
         let mut within = self.attempts.iter().filter(|it| gap.contains(it.start));
         let why = within.find(|attempt| !attempt.is_observed()).map_or_else(
             || "no attempt could start".to_owned(),
-            |attempt| attempt.why(),
+            |attempt| attempt.reason(),
         );
         Some(format!(
             " could not run for {} from {:+.1} s, so its outage is unknown: {why}",
@@ -368,7 +368,7 @@ impl<'a> Recorded<'a> {
                 ": {:.1} % of the attempts failed or could not run in the worst 30 s, so the limit of {:.0} % may be exceeded: {}",
                 at_most * 100.0,
                 limit * 100.0,
-                unobserved.why(),
+                unobserved.reason(),
             )
         })
     }
@@ -376,11 +376,13 @@ impl<'a> Recorded<'a> {
     fn judge_ledger(&self, ledger: &CheckLedger, found: &mut Findings) {
         let unverified = ": the records could not be listed, so no write is verified";
         match self.list {
-            Some((list, _)) if list.is_good() => {}
+            Some((list, _)) if list.succeeded() => {}
             Some((list, _)) if list.has_failed() => {
-                found.missed.push(format!("{unverified}: {}", list.why()));
+                found
+                    .missed
+                    .push(format!("{unverified}: {}", list.reason()));
             }
-            Some((list, _)) => found.void.push(format!("{unverified}: {}", list.why())),
+            Some((list, _)) => found.void.push(format!("{unverified}: {}", list.reason())),
             None => found.missed.push(unverified.to_owned()),
         }
         let Some(first) = ledger.lost_records.first() else {

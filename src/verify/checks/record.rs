@@ -92,7 +92,7 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    pub(crate) fn is_good(&self) -> bool {
+    pub(crate) fn succeeded(&self) -> bool {
         self.outcome == GOOD
     }
 
@@ -101,16 +101,16 @@ impl Attempt {
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.is_observed() && !self.is_good()
+        self.is_observed() && !self.succeeded()
     }
 
     /// Whether it succeeded after more than a second.
     pub(crate) fn is_slow(&self) -> bool {
-        self.is_good() && self.end.since(self.start) > SLOW
+        self.succeeded() && self.end.since(self.start) > SLOW
     }
 
     /// The detail, or else the outcome, safe to print.
-    pub(crate) fn why(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         match self.detail.is_empty() {
             true => printable(&self.outcome, MAX_DETAIL),
             false => printable(&self.detail, MAX_DETAIL),

@@ -158,7 +158,7 @@ impl Running {
     }
 
     /// Moves the checks off the nodes that are about to be hit, and waits until each has made an attempt from elsewhere.
-    pub(crate) async fn avoid(&self, hit: BTreeSet<NodeName>) {
+    pub(crate) async fn move_off_nodes(&self, hit: BTreeSet<NodeName>) {
         let vantages = &self.shared.vantages;
         let node_of = |check: &Active| vantages.current(&check.attempter.origins).cloned();
         let before: Vec<_> = self.checks.iter().map(|check| node_of(check)).collect();
@@ -183,7 +183,7 @@ impl Running {
         for check in &self.checks {
             check.ending.get_or_init(|| Ending { at, grace });
             let log = check.log();
-            let mut successes = log.attempts.iter().filter(|attempt| attempt.is_good());
+            let mut successes = log.attempts.iter().filter(|attempt| attempt.succeeded());
             let recently = STEADY + check.spec().interval();
             if !successes.any(|attempt| at.since(attempt.end) < recently) {
                 let name = &check.spec().name;
@@ -281,7 +281,7 @@ impl Active {
         let log = self.log();
         let starts = |is_good: bool| {
             let attempts = log.attempts.iter();
-            attempts.filter_map(move |it| (it.is_good() == is_good).then_some(it.start))
+            attempts.filter_map(move |it| (it.succeeded() == is_good).then_some(it.start))
         };
         let success = starts(true).max();
         if success >= Some(ending.at) {
@@ -298,7 +298,7 @@ impl Active {
         let mut has_warned = false;
         loop {
             let mut pause = POLL_INTERVAL;
-            let mut ready = self.steadiness(began);
+            let mut ready = self.check_steady(began);
             if ready.is_ok() && self.is_ledger() {
                 pause = LIST_INTERVAL;
                 ready = self.lists_its_writes().await;
@@ -326,14 +326,14 @@ impl Active {
     }
 
     /// Succeeds if there has been a success, and nothing else for [`STEADY`]. Otherwise returns the last problem.
-    fn steadiness(&self, began: Moment) -> Result<(), String> {
+    fn check_steady(&self, began: Moment) -> Result<(), String> {
         let log = self.log();
-        let bad = log.attempts.iter().rfind(|attempt| !attempt.is_good());
+        let bad = log.attempts.iter().rfind(|attempt| !attempt.succeeded());
         let since = bad.map_or(began, |attempt| attempt.end);
-        let has_succeeded = log.attempts.last().is_some_and(Attempt::is_good);
+        let has_succeeded = log.attempts.last().is_some_and(Attempt::succeeded);
         match bad {
             _ if has_succeeded && self.now().since(since) >= STEADY => Ok(()),
-            Some(attempt) => Err(attempt.why()),
+            Some(attempt) => Err(attempt.reason()),
             None => Err(format!(
                 "no attempt has finished; the timeout is {}",
                 Limit(self.spec().time_limit())
@@ -351,12 +351,12 @@ impl Active {
     async fn lists_its_writes(&self) -> Result<(), String> {
         let acknowledged: Vec<u64> = {
             let log = self.log();
-            let good = log.attempts.iter().filter(|attempt| attempt.is_good());
+            let good = log.attempts.iter().filter(|attempt| attempt.succeeded());
             good.filter_map(|attempt| attempt.number).collect()
         };
         let (list, records) = self.list().await;
-        if !list.is_good() {
-            return Err(list.why());
+        if !list.succeeded() {
+            return Err(list.reason());
         }
         let is_missing = |number: &&u64| records.binary_search(number).is_err();
         match acknowledged.iter().find(is_missing) {
@@ -371,7 +371,7 @@ impl Active {
         let wait = Wait::new(limit, LIST_INTERVAL);
         loop {
             let (attempt, records) = self.list().await;
-            if attempt.is_good() || !wait.pause_for_retry().await {
+            if attempt.succeeded() || !wait.pause_for_retry().await {
                 self.log().others.push(Line::List { attempt, records });
                 return;
             }

@@ -112,7 +112,7 @@ async fn requests_have_the_outcome_that_a_pod_would_see() {
     let items: String = cases.iter().enumerate().map(item).collect();
     let running = cluster.start(&checks(&items, &directory).unwrap());
     // Moving waits for one attempt of each check.
-    running.avoid(["w1".parse().unwrap()].into()).await;
+    running.move_off_nodes(["w1".parse().unwrap()].into()).await;
     let lines = running.into_lines();
     for (index, (keys, outcome)) in cases.iter().enumerate() {
         let first = attempts(&lines, &format!("c{index}"))[0];
@@ -145,7 +145,7 @@ async fn a_check_moves_when_its_node_is_lost_or_changed() {
     let (lines, reasons) = finish(running, &cluster, fault).await;
     let attempts = attempts(&lines, "shop");
     assert!(!attempts.iter().any(|it| it.has_failed()), "{attempts:?}");
-    let good = attempts.iter().filter(|attempt| attempt.is_good());
+    let good = attempts.iter().filter(|attempt| attempt.succeeded());
     let mut nodes: Vec<_> = good.map(|attempt| attempt.from.as_str()).collect();
     nodes.dedup();
     assert_eq!((nodes, reasons), (vec!["w1", "w2", "m1"], Vec::new()));

@@ -80,11 +80,11 @@ pub(crate) fn table(verdict: &Verdict) -> String {
     let budget = |ms: Option<u64>| ms.map_or("none".to_owned(), |ms| seconds(ms as f64));
     let table = Table::of(checks)
         .left("check", width.max(18), |check| &check.name)
-        .right("attempts", 8, |check| check.attempts)
-        .right("failed", 7, |check| check.failed)
-        .right("outage", 9, outage)
-        .right("resolution", 11, |check| seconds(check.resolution_ms))
-        .right("budget", 9, |check| budget(check.budget_ms))
+        .right_aligned("attempts", 8, |check| check.attempts)
+        .right_aligned("failed", 7, |check| check.failed)
+        .right_aligned("outage", 9, outage)
+        .right_aligned("resolution", 11, |check| seconds(check.resolution_ms))
+        .right_aligned("budget", 9, |check| budget(check.budget_ms))
         .left("from", 0, |check| check.from.join(", "));
     table.text() + &indented(notes(verdict)) + "\n"
 }

@@ -103,10 +103,10 @@ pub(crate) fn table(verdict: &Verdict) -> String {
     }
     let table = Table::of(&rows)
         .left("client-go on", 18, |row| &row.server)
-        .right("informer stale", 14, |row| &row.cells[0].length)
-        .right("resolution", 10, |row| &row.cells[0].resolution)
-        .right("no leader", 13, |row| &row.cells[1].length)
-        .right("resolution", 10, |row| &row.cells[1].resolution);
+        .right_aligned("informer stale", 14, |row| &row.cells[0].length)
+        .right_aligned("resolution", 10, |row| &row.cells[0].resolution)
+        .right_aligned("no leader", 13, |row| &row.cells[1].length)
+        .right_aligned("resolution", 10, |row| &row.cells[1].resolution);
     let advice = advice(verdict).unwrap_or_default();
     format!("\n{}{}", table.text(), indented(advice.lines()))
 }

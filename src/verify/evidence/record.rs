@@ -115,7 +115,7 @@ impl RunRecord {
         if nothing_moves {
             self.workload = None;
             let unseen = "no test pod ran on the node, so rescheduling was not measured";
-            self.fault.weaken(unseen);
+            self.fault.add_limitation(unseen);
         }
         // A lost worker is held until its pods have moved, whatever hold was requested.
         if self.workload.is_none() {
@@ -195,7 +195,7 @@ impl FaultRecord {
     }
 
     /// Adds a limitation of the run.
-    pub(crate) fn weaken(&mut self, how: &str) {
+    pub(crate) fn add_limitation(&mut self, how: &str) {
         self.weakness = Some(match &self.weakness {
             Some(known) => format!("{known}; {how}"),
             None => how.to_owned(),

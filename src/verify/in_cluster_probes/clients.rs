@@ -168,7 +168,7 @@ impl<'a> Clients<'a> {
                 node: node.clone(),
                 source,
             };
-            let ahead = self.ahead(node).await.map_err(unread)?;
+            let ahead = self.clock_offset(node).await.map_err(unread)?;
             let log = self.log(node, ALL).await.map_err(unread)?;
             Ok(questions(&log, node, clock, ahead))
         }));
@@ -187,7 +187,7 @@ impl<'a> Clients<'a> {
     }
 
     /// How far a node's clock is ahead of this host's, in microseconds. Local containers share the host's clock.
-    async fn ahead(&self, node: &NodeName) -> Result<i64, NodeError> {
+    async fn clock_offset(&self, node: &NodeName) -> Result<i64, NodeError> {
         let session: Option<&Node> = self.site.node(node);
         let same = Capabilities::of(&self.site.plan).local_containers;
         let Some(session) = session.filter(|_| !same) else {

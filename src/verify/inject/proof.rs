@@ -124,7 +124,7 @@ impl Injector<'_> {
     }
 
     /// Checks that the fault is still active. A slow disk is measured only `at_last`, because measuring keeps it busy.
-    pub(crate) async fn lasts(
+    pub(crate) async fn check_still_active(
         &self,
         scenario: &Scenario,
         node: &NodeName,
@@ -155,7 +155,7 @@ impl Injector<'_> {
                     let result = node_time::timeout(LIST_TIMEOUT, self.site.provider.nodes()).await;
                     let result = result
                         .map_err(|_| format!("no answer within {} s", LIST_TIMEOUT.as_secs()));
-                    still_off(
+                    check_still_off(
                         node,
                         result.and_then(|result| result.map_err(|error| chain(&error))),
                     )
@@ -210,7 +210,7 @@ fn unverified(node: &NodeName, why: &str) -> String {
 }
 
 /// Checks in the provider's list that a node is not running. A missing list proves nothing.
-fn still_off(
+fn check_still_off(
     node: &NodeName,
     result: Result<Vec<(NodeName, DomainState)>, String>,
 ) -> Result<(), String> {
@@ -251,11 +251,11 @@ mod tests {
     #[test]
     fn a_fault_lasts_only_while_a_check_confirms_it() {
         let node: NodeName = "m1".parse().unwrap();
-        let off = |state| still_off(&node, Ok(vec![(node.clone(), state)]));
+        let off = |state| check_still_off(&node, Ok(vec![(node.clone(), state)]));
         assert_eq!(off(DomainState::Off), Ok(()));
         assert_eq!(off(DomainState::Paused), Ok(()));
         assert!(off(DomainState::Running).unwrap_err().contains("m1 runs"));
-        let silent = still_off(&node, Err("no answer".to_owned())).unwrap_err();
+        let silent = check_still_off(&node, Err("no answer".to_owned())).unwrap_err();
         assert!(silent.contains("cannot check whether the fault lasted on m1: no answer"));
 
         assert_eq!(still_slow(&node, "1012\n"), Ok(()));

@@ -43,7 +43,7 @@ pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport>
     let of = |of: Dependency| {
         let own = lanes.iter().filter(move |((_, lane), _)| *lane == of);
         let reports = own.map(|((node, _), requests)| report(of, node, requests, &evidence.run));
-        Some((of, reports.reduce(InsideReport::worse)?))
+        Some((of, reports.reduce(InsideReport::worst_of)?))
     };
     Dependency::ALL.into_iter().filter_map(of).collect()
 }
@@ -52,7 +52,7 @@ pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport>
 fn lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question>> {
     let run = &evidence.run;
     let mut lanes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for node in spared(evidence) {
+    for node in unaffected_probe_nodes(evidence) {
         for of in Dependency::ALL {
             lanes.insert((node, of), Vec::new());
         }
@@ -87,7 +87,7 @@ fn has_stopped(requests: &[&Question], run: &RunRecord) -> bool {
 }
 
 /// The nodes that have a probe pod and that the fault did not hit.
-fn spared(evidence: &Evidence) -> BTreeSet<&NodeName> {
+fn unaffected_probe_nodes(evidence: &Evidence) -> BTreeSet<&NodeName> {
     let hit = evidence.run.hit(&evidence.events);
     let nodes = evidence.run.inside.iter();
     nodes.filter(|node| !hit.contains(*node)).collect()
@@ -232,7 +232,7 @@ pub(super) fn unseen(evidence: &Evidence) -> Option<String> {
         2.. => "hit",
         _ => return None,
     };
-    (!run.inside.is_empty() && spared(evidence).is_empty()).then(|| {
+    (!run.inside.is_empty() && unaffected_probe_nodes(evidence).is_empty()).then(|| {
         format!("every node with a probe pod was {what}, so the effect on pods was not measured")
     })
 }

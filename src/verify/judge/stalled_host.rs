@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::reason::{Doubt, Reason};
-use super::stalls::{Request, Stalls, dominate};
+use super::stalls::{Request, Stalls, cover_half_of};
 use super::view::View;
 use super::{budget_checks, inside, lanes};
 use crate::budget::{Budget, BudgetCheck, limits_of_run};
@@ -113,7 +113,7 @@ impl<'a> StalledHost<'a> {
             }
             Reason::BystanderNotReady { at, .. } => {
                 let at = self.moment(at.0);
-                dominate(&self.stalls.severe, (at.before(NODE_GRACE), at))
+                cover_half_of(&self.stalls.severe, (at.before(NODE_GRACE), at))
             }
             Reason::Check(_) => self
                 .measured
@@ -173,14 +173,15 @@ impl<'a> StalledHost<'a> {
         length_ms.is_some_and(|length_ms| {
             let outage = (self.moment(from_ms), self.moment(from_ms + length_ms));
             self.is_always(&self.stalls.all)
-                && !self.stalls.is_unbroken(outage)
+                && !self.stalls.lasts_until_heal(outage)
                 && self.stalls.explain_delay(outage, duration(limit_ms))
         })
     }
 
     /// A node that boots saturates a small host by itself, so the time before the healing must be stalled too.
     fn is_always(&self, stalls: &Spans) -> bool {
-        dominate(stalls, (self.whole.0, self.evidence.run.over())) && dominate(stalls, self.whole)
+        cover_half_of(stalls, (self.whole.0, self.evidence.run.over()))
+            && cover_half_of(stalls, self.whole)
     }
 
     fn moment(&self, ms_after_fault: f64) -> Moment {

@@ -86,7 +86,7 @@ impl<'a> Stalls<'a> {
     }
 
     /// Whether an outage ended only with the disruption, or not at all. One that began just before that may be chance.
-    pub(super) fn is_unbroken(&self, (from, to): Span) -> bool {
+    pub(super) fn lasts_until_heal(&self, (from, to): Span) -> bool {
         let (over, phases) = (self.run.over(), self.run.phases);
         let lead = BRIEF_OUTAGE.min(over.since(phases.origin()) / 2);
         let lasts_until = |end| from.after(lead) <= end && to.after(SLOW) >= end;
@@ -107,7 +107,9 @@ impl<'a> Stalls<'a> {
             Some((from, back.unwrap_or(NEVER).min(last.after(SLOW * SLOWDOWN))))
         });
         outages
-            .filter(|span| self.is_unbroken(*span) || time_without(&self.severe, *span) > longest)
+            .filter(|span| {
+                self.lasts_until_heal(*span) || time_without(&self.severe, *span) > longest
+            })
             .collect()
     }
 
@@ -120,7 +122,7 @@ impl<'a> Stalls<'a> {
         let (start, end) = (request.scheduled, request.end);
         if request.is_unserved() && real_outages.contains(request.start) {
             None
-        } else if dominate(&self.all, (start.before(AFTERMATH), end)) {
+        } else if cover_half_of(&self.all, (start.before(AFTERMATH), end)) {
             Some(start)
         } else {
             let stalled = self.all.within((start, end)).total();
@@ -130,7 +132,7 @@ impl<'a> Stalls<'a> {
 }
 
 /// Whether `stalls` cover at least half of a span.
-pub(super) fn dominate(stalls: &Spans, span: Span) -> bool {
+pub(super) fn cover_half_of(stalls: &Spans, span: Span) -> bool {
     let stalled = stalls.within(span).total();
     !stalled.is_zero() && stalled * 2 >= span.1.since(span.0)
 }

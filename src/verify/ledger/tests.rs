@@ -113,7 +113,7 @@ fn every_write_is_entered_once() {
         keys: keys.into(),
     }];
     let found = ledger(&case, &[]);
-    assert!(found.sound(), "{found:?}");
+    assert!(found.is_sound(), "{found:?}");
     assert_eq!(found.writes, 5);
     assert_eq!((found.acknowledged, found.rejected), (2, 1));
     assert_eq!((found.indeterminate, found.indeterminate_stored), (2, 1));
@@ -128,7 +128,7 @@ fn lost_altered_and_resurrected_writes_are_found() {
     assert_eq!(found.lost_names, names(&[1]));
     assert_eq!(found.altered, names(&[2]));
     assert_eq!(found.resurrected, names(&[3]));
-    assert!(!found.sound());
+    assert!(!found.is_sound());
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn one_broken_promise_is_enough() {
         etcd_read: true,
         ..Ledger::default()
     };
-    assert!(good.sound());
+    assert!(good.is_sound());
     let broken: [fn(&mut Ledger, Vec<String>); 8] = [
         |ledger, _| ledger.read = false,
         |ledger, _| ledger.etcd_read = false,
@@ -153,9 +153,9 @@ fn one_broken_promise_is_enough() {
     for spoil in broken {
         let mut ledger = good.clone();
         spoil(&mut ledger, name());
-        assert!(!ledger.sound(), "{ledger:?}");
+        assert!(!ledger.is_sound(), "{ledger:?}");
     }
-    assert!(WatchReport::default().sound());
+    assert!(WatchReport::default().is_sound());
     let broken: [fn(&mut WatchReport, Vec<String>); 6] = [
         |watch, _| watch.relisted = 1,
         |watch, name| watch.missed = name,
@@ -167,7 +167,7 @@ fn one_broken_promise_is_enough() {
     for spoil in broken {
         let mut watch = WatchReport::default();
         spoil(&mut watch, name());
-        assert!(!watch.sound(), "{watch:?}");
+        assert!(!watch.is_sound(), "{watch:?}");
     }
 }
 
@@ -177,7 +177,7 @@ fn without_a_quorum_read_nothing_is_lost_and_nothing_is_proven() {
     case.stored = None;
     let found = ledger(&case, &[]);
     assert!(found.lost == 0);
-    assert!(!found.sound());
+    assert!(!found.is_sound());
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_read_that_misses_an_acknowledged_write_is_stale() {
     };
     let found = ledger(&history(vec![], &[], &[]), &[sample]);
     assert_eq!(found.stale_reads, 1);
-    assert!(!found.sound());
+    assert!(!found.is_sound());
     // Other errors say nothing about the write, and other probes do not read writes.
     let unavailable = Sample {
         outcome: Outcome::Status(503),
@@ -236,7 +236,7 @@ fn a_member_is_compared_with_the_quorum_at_the_same_revision() {
 #[test]
 fn a_watch_delivers_once_and_in_order() {
     let all = || (1..=4).map(acknowledged).collect::<Vec<_>>();
-    assert!(watch(&history(all(), &[1, 2, 3, 4], &[])).sound());
+    assert!(watch(&history(all(), &[1, 2, 3, 4], &[])).is_sound());
     assert_eq!(watch(&history(all(), &[1, 3, 4], &[])).missed, names(&[2]));
     let found = watch(&history(all(), &[1, 2, 2, 3, 2, 4], &[]));
     assert_eq!(found.duplicated, names(&[2]));
@@ -247,7 +247,7 @@ fn a_watch_delivers_once_and_in_order() {
     relisted.deliveries[2].how = How::Relisted;
     let found = watch(&relisted);
     assert_eq!(
-        (found.relisted, found.delivered, found.sound()),
+        (found.relisted, found.delivered, found.is_sound()),
         (1, 4, false)
     );
     // A list has no order.
@@ -276,7 +276,7 @@ fn every_watch_has_to_deliver_everything() {
     case.deliveries
         .extend([second(1, 900_000), second(2, 900_001), second(3, 900_002)]);
     let found = watch(&case);
-    assert!(found.sound() && found.delivered == 3, "{found:?}");
+    assert!(found.is_sound() && found.delivered == 3, "{found:?}");
     // The sample ends with the slowest watch.
     let samples = watch_samples(&case, Moment(5_000_000));
     assert_eq!(samples[0].end, Moment(900_000));
@@ -412,6 +412,6 @@ proptest! {
         let writes = (1..=count).map(acknowledged).collect();
         let relevant: Vec<u64> = delivered.iter().copied().filter(|n| *n <= count).collect();
         let exact = relevant == (1..=count).collect::<Vec<_>>();
-        prop_assert_eq!(watch(&history(writes, &delivered, &[])).sound(), exact);
+        prop_assert_eq!(watch(&history(writes, &delivered, &[])).is_sound(), exact);
     }
 }

@@ -22,7 +22,7 @@ async fn burst(mode: Mode) -> Duration {
     fake.set(Mode::Healthy);
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
-    assert!(ledger(&history(&fake, &recording), &recording.samples).sound());
+    assert!(ledger(&history(&fake, &recording), &recording.samples).is_sound());
     let times = schedule(&recording, Probe::Write);
     assert_eq!(times.len(), recording.history.writes.len());
     let intervals = times.windows(2).map(|pair| pair[1].since(pair[0]));

@@ -134,9 +134,9 @@ async fn a_healthy_server_gives_good_samples_of_every_kind() {
         assert_eq!(outcomes(&recording, probe), [Outcome::Good], "{probe:?}");
     }
     let history = history(&fake, &recording);
-    assert!(ledger(&history, &recording.samples).sound());
+    assert!(ledger(&history, &recording.samples).is_sound());
     let report = watch(&history);
-    assert!(report.sound(), "{report:?}");
+    assert!(report.is_sound(), "{report:?}");
     assert_eq!(report.delivered, recording.history.writes.len() as u64);
     assert!(recording.cpu_share > 0.0);
     let covered = &recording.history.covered[0];
@@ -147,7 +147,7 @@ async fn a_healthy_server_gives_good_samples_of_every_kind() {
         registers.calls >= 8 && registers.lists >= 1,
         "{registers:?}"
     );
-    assert!(registers.sound(), "{registers:?}");
+    assert!(registers.is_sound(), "{registers:?}");
 }
 
 #[tokio::test]
@@ -187,8 +187,8 @@ async fn samples_begin_on_their_schedule_while_earlier_ones_hang() {
         assert_eq!(write.fate, Fate::Indeterminate("timeout".to_owned()));
     }
     let history = history(&fake, &recording);
-    assert!(ledger(&history, &recording.samples).sound());
-    assert!(watch(&history).sound(), "{:?}", watch(&history));
+    assert!(ledger(&history, &recording.samples).is_sound());
+    assert!(watch(&history).is_sound(), "{:?}", watch(&history));
 }
 
 #[tokio::test]
@@ -205,14 +205,14 @@ async fn connections_that_end_are_made_again_and_the_watch_goes_on_where_it_was(
     assert_eq!(new.last(), Some(&Outcome::Good));
     let history = history(&fake, &recording);
     let report = watch(&history);
-    assert!(report.sound(), "{report:?}");
+    assert!(report.is_sound(), "{report:?}");
     assert_eq!(
         report.reconnections, 1,
         "{:?}",
         recording.history.interruptions
     );
     assert!(recording.history.interruptions[0].resumed.is_some());
-    assert!(ledger(&history, &recording.samples).sound());
+    assert!(ledger(&history, &recording.samples).is_sound());
 }
 
 /// Dead connections must be found in one round. Alternating with new ones, six would take eleven samples: 2.2 s at five
@@ -240,7 +240,7 @@ async fn a_server_error_leaves_a_write_open_and_a_refusal_settles_it() {
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
     let found = ledger(&history(&fake, &recording), &recording.samples);
-    assert!(found.sound(), "{found:?}");
+    assert!(found.is_sound(), "{found:?}");
     assert!(found.indeterminate > 0 && found.indeterminate == found.indeterminate_stored);
     assert!(found.rejected > 0);
 }

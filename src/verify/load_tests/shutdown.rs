@@ -8,7 +8,7 @@ async fn record(mode: Mode) -> Recording {
     fake.set(mode);
     good(&probes, 40).await;
     let recording = probes.stop().await.unwrap();
-    assert!(ledger(&history(&fake, &recording), &recording.samples).sound());
+    assert!(ledger(&history(&fake, &recording), &recording.samples).is_sound());
     recording
 }
 

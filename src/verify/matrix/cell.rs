@@ -200,13 +200,13 @@ impl Cell {
     }
 
     /// The fault with its argument, hold, command and twin. Together with the target, it identifies a cell.
-    pub(super) fn what(&self) -> String {
+    pub(super) fn fault_description(&self) -> String {
         self.describe(Scenario::fault_label, "")
     }
 
     /// Describes the cell, such as `power-cut of m1 during regent etcd defrag`. JUnit test cases have this name.
     pub fn words(&self) -> String {
-        self.describe(Scenario::what, &format!(" of {}", self.target))
+        self.describe(Scenario::fault_description, &format!(" of {}", self.target))
     }
 
     /// Like [`words`](Self::words), with the fault's name that users see.
@@ -248,7 +248,7 @@ impl Cell {
     }
 
     /// Whether the result is as expected or better, or the cell is skipped.
-    pub fn is_fine(&self) -> bool {
+    pub fn is_as_expected(&self) -> bool {
         match &self.seen {
             Some(Seen::Grade { grade, .. }) => *grade <= self.expect,
             Some(Seen::Missing(_)) => !self.required,
@@ -260,7 +260,9 @@ impl Cell {
     pub fn reasons(&self) -> &[String] {
         match &self.seen {
             Some(Seen::Missing(why)) => std::slice::from_ref(why),
-            Some(Seen::Grade { reasons, .. } | Seen::Void { reasons, .. }) if !self.is_fine() => {
+            Some(Seen::Grade { reasons, .. } | Seen::Void { reasons, .. })
+                if !self.is_as_expected() =>
+            {
                 reasons
             }
             _ => &[],

@@ -51,6 +51,6 @@ fn class(cell: &Cell) -> String {
         },
         _ => "nothing".to_owned(),
     };
-    let worse = !cell.is_open() && !cell.is_fine();
+    let worse = !cell.is_open() && !cell.is_as_expected();
     if worse { grade + " worse" } else { grade }
 }

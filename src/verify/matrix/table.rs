@@ -15,7 +15,7 @@ impl Matrix {
         let mut text = HEAD.to_owned();
         for cell in &self.cells {
             // A `|` in a command would end the column.
-            let what = cell.what().replace('|', r"\|");
+            let what = cell.fault_description().replace('|', r"\|");
             let [outage, p50, p95] = cell.figures.map(Figures::words).unwrap_or_default();
             let workloads = cell.workloads.as_deref().map(escape);
             let workloads = workloads.map_or_else(String::new, |text| format!("; {text}"));

@@ -173,7 +173,7 @@ fn a_cell_is_as_expected_better_or_worse() {
     ] {
         let mut cell = cell_with(&format!("expect: {expect}"));
         cell.seen = Some(seen_grade(grade));
-        assert_eq!((cell.is_fine(), &*cell.word()), (fine, word));
+        assert_eq!((cell.is_as_expected(), &*cell.word()), (fine, word));
     }
 }
 
@@ -282,11 +282,11 @@ fn a_matrix_of_only_unsupported_cells_does_not_pass() {
     for cell in &mut matrix.cells {
         cell.seen = Some(Seen::Missing("the disk is the host's".to_owned()));
     }
-    assert!(!matrix.is_fine());
+    assert!(!matrix.is_as_expected());
     matrix.cells[0].seen = Some(seen_grade("returns"));
-    assert!(matrix.is_fine());
+    assert!(matrix.is_as_expected());
     matrix.cells.clear();
-    assert!(!matrix.is_fine());
+    assert!(!matrix.is_as_expected());
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_cell_of_the_user_s_file_fails_if_it_cannot_run() {
     matrix.cells[1].seen = Some(Seen::Missing("the disk is the host's".to_owned()));
     matrix.write(&scratch).unwrap();
     let matrix = Matrix::to_resume(&scratch).unwrap();
-    assert!(!matrix.is_fine());
+    assert!(!matrix.is_as_expected());
     assert_eq!(matrix.headline(), "1 of 2 as expected");
     let junit = report::of_matrix(&matrix).unwrap();
     assert!(junit.contains(r#"failures="1" skipped="0""#), "{junit}");

@@ -29,13 +29,13 @@ pub(super) async fn watch<F>(
         let at = clock.now();
         for (node, status) in &view.members {
             let (node, answers) = (node.to_string(), status.is_some());
-            if answering.news(&node, &answers) {
+            if answering.update(&node, &answers) {
                 recorder.note(at, at.since(since), Occurrence::Member { node, answers });
             }
         }
         let (node, term) = (view.leader().map(ToString::to_string), view.term());
         // If no member responds, the leader is unknown.
-        if term > 0 && leading.news("", &(node.clone(), term)) {
+        if term > 0 && leading.update("", &(node.clone(), term)) {
             recorder.note(at, at.since(since), Occurrence::Leader { node, term });
         }
     };

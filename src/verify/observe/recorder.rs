@@ -92,7 +92,7 @@ impl<V: PartialEq + Clone> Known<V> {
     }
 
     /// Stores `value`, and returns whether it differs from the last one.
-    pub(super) fn news(&mut self, key: &str, value: &V) -> bool {
+    pub(super) fn update(&mut self, key: &str, value: &V) -> bool {
         if self.0.get(key) == Some(value) {
             return false;
         }
@@ -101,7 +101,7 @@ impl<V: PartialEq + Clone> Known<V> {
     }
 
     /// Forgets and returns the keys that are not in `present`.
-    pub(super) fn gone(&mut self, present: &[&str]) -> Vec<(String, V)> {
+    pub(super) fn remove_absent(&mut self, present: &[&str]) -> Vec<(String, V)> {
         let is_gone = |key: &String, _: &mut V| !present.contains(&key.as_str());
         self.0.extract_if(.., is_gone).collect()
     }

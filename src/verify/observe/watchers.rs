@@ -116,7 +116,7 @@ async fn voters(etcd: Etcd, recorder: Recorder) {
     let (mut member, mut known) = (None, Known::new());
     let poll = async move || {
         let nodes = etcd.voters(&mut member).await?;
-        let news = known.news("", &nodes);
+        let news = known.update("", &nodes);
         Some(Vec::from_iter(news.then_some(Occurrence::Voters { nodes })))
     };
     watch(poll, recorder).await;
@@ -126,7 +126,7 @@ async fn nodes(api: Api, recorder: Recorder) {
     let mut known = KnownNodes::default();
     let poll = async move || {
         let nodes = api.nodes().await.ok()?;
-        Some(nodes.iter().flat_map(|node| known.news(node)).collect())
+        Some(nodes.iter().flat_map(|node| known.changes(node)).collect())
     };
     watch(poll, recorder).await;
 }
@@ -140,7 +140,7 @@ struct KnownNodes {
 
 impl KnownNodes {
     /// Returns a Node's changes. The start of work is ordered before NotReady, and its end after Ready.
-    fn news(&mut self, node: &ApiNode) -> Vec<Occurrence> {
+    fn changes(&mut self, node: &ApiNode) -> Vec<Occurrence> {
         let name = node.metadata.name.clone().unwrap_or_default();
         let (ready, under_way) = (ready(node).to_owned(), Leaving::of(node).is_some());
         let is_other = match under_way {
@@ -151,7 +151,7 @@ impl KnownNodes {
             node: name.clone(),
             under_way,
         });
-        let is_other = self.ready.news(&name, &ready);
+        let is_other = self.ready.update(&name, &ready);
         let ready = is_other.then_some(Occurrence::Node { node: name, ready });
         let news = match under_way {
             true => [work, ready],
@@ -178,7 +178,7 @@ async fn leases(api: Api, recorder: Recorder) {
             let Some(holder) = held.remove(lease) else {
                 continue;
             };
-            if known.news(lease, &holder) {
+            if known.update(lease, &holder) {
                 let lease = lease.to_owned();
                 news.push(Occurrence::Lease { lease, holder });
             }
@@ -198,12 +198,12 @@ async fn pods(api: Api, namespace: String, recorder: Recorder) {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             let (node, state) = (workload::node(pod).to_owned(), workload::state(pod));
             present.push(name);
-            if known.news(name, &(node.clone(), state)) {
+            if known.update(name, &(node.clone(), state)) {
                 let pod = name.to_owned();
                 news.push(Occurrence::Pod { pod, node, state });
             }
         }
-        let gone = known.gone(&present).into_iter();
+        let gone = known.remove_absent(&present).into_iter();
         news.extend(gone.map(|(pod, (node, _))| Occurrence::Pod {
             pod,
             node,
@@ -229,7 +229,7 @@ mod tests {
                 "spec": { "unschedulable": mark.is_some() },
                 "status": { "conditions": [{ "type": "Ready", "status": ready }] },
             });
-            let news = known.news(&serde_json::from_value(node).unwrap());
+            let news = known.changes(&serde_json::from_value(node).unwrap());
             news.iter().map(ToString::to_string).collect()
         };
         assert_eq!(changes(None, "True"), ["m1 Ready=True"]);

@@ -10,7 +10,7 @@ use crate::history::{Fate, History, How, Listing};
 type Changes<'h> = BTreeMap<u64, Option<&'h str>>;
 
 /// Returns the lists in which a register differs from its latest change at the list's revision.
-pub(super) fn mixed(history: &History, registers: &BTreeSet<&str>) -> Vec<String> {
+pub(super) fn inconsistent_lists(history: &History, registers: &BTreeSet<&str>) -> Vec<String> {
     let mut changes: BTreeMap<&str, Changes> = BTreeMap::new();
     for delivery in &history.deliveries {
         let held = (delivery.how != How::Deleted).then_some(delivery.content.as_str());
@@ -28,7 +28,7 @@ pub(super) fn mixed(history: &History, registers: &BTreeSet<&str>) -> Vec<String
 }
 
 /// Returns the lists of the latest state whose revision is older than one that a client saw before they started.
-pub(super) fn behind(history: &History) -> Vec<String> {
+pub(super) fn stale_lists(history: &History) -> Vec<String> {
     let writes = history.writes.iter();
     let writes = writes.filter_map(|write| match write.fate {
         Fate::Acknowledged(version) => Some((write.end, version)),

@@ -24,12 +24,12 @@ fn judged(table: &[(u64, u64, Ask, Answer)]) -> RegistersReport {
 #[track_caller]
 fn assert_sound(table: &[(u64, u64, Ask, Answer)]) {
     let report = judged(table);
-    assert!(report.sound(), "{report:?}");
+    assert!(report.is_sound(), "{report:?}");
 }
 
 #[track_caller]
 fn assert_unsound(table: &[(u64, u64, Ask, Answer)]) {
-    assert!(!judged(table).sound());
+    assert!(!judged(table).is_sound());
 }
 
 fn open() -> Answer {
@@ -175,7 +175,7 @@ fn a_contradiction_is_told_in_few_calls() {
     history.push((1503, 1504, Ask::Read, Answer::Holds(150)));
     history.push((1503, 1504, Ask::Read, Answer::Holds(150)));
     let report = judged(&history);
-    assert!(report.sound());
+    assert!(report.is_sound());
     assert_eq!((report.calls, report.indeterminate), (604, 2));
     let read = history.iter_mut().find(|call| call.3 == Answer::Holds(150));
     read.unwrap().3 = Answer::Holds(149);
@@ -286,7 +286,7 @@ fn a_list_shows_one_moment() {
     ] {
         let mut history = watched();
         history.lists = vec![listing(revision, &shown)];
-        let found = lists::mixed(&history, &BTreeSet::from(["r-0", "r-1"]));
+        let found = lists::inconsistent_lists(&history, &BTreeSet::from(["r-0", "r-1"]));
         assert_eq!(found.is_empty(), right, "{found:?}");
     }
     // A watch that reconnected may have missed a deletion.
@@ -299,7 +299,7 @@ fn a_list_shows_one_moment() {
         why: "closed".to_owned(),
     }];
     history.lists = vec![listing(25, &[x])];
-    let found = lists::mixed(&history, &BTreeSet::from(["r-0", "r-1"]));
+    let found = lists::inconsistent_lists(&history, &BTreeSet::from(["r-0", "r-1"]));
     assert_eq!(found, [""; 0]);
 }
 
@@ -312,7 +312,7 @@ fn a_list_of_the_newest_state_is_no_older_than_what_was_known() {
             newest,
             ..listing(revision, &[])
         }];
-        let found = lists::behind(&history);
+        let found = lists::stale_lists(&history);
         assert_eq!(found.is_empty(), right, "{found:?}");
     }
     // An earlier list and an acknowledged write also count as known revisions.
@@ -324,11 +324,11 @@ fn a_list_of_the_newest_state_is_no_older_than_what_was_known() {
     };
     history.lists = vec![earlier, listing(23, &[])];
     assert_eq!(
-        lists::behind(&history),
+        lists::stale_lists(&history),
         ["client 1 at 0.000 s: revision 23"]
     );
     history.lists.remove(0);
-    assert_eq!(lists::behind(&history), [""; 0]);
+    assert_eq!(lists::stale_lists(&history), [""; 0]);
     history.writes = vec![Write {
         name: "w-000000".to_owned(),
         content: "w".to_owned(),
@@ -336,5 +336,5 @@ fn a_list_of_the_newest_state_is_no_older_than_what_was_known() {
         end: Moment(240),
         fate: Fate::Acknowledged(24),
     }];
-    assert_eq!(lists::behind(&history).len(), 1);
+    assert_eq!(lists::stale_lists(&history).len(), 1);
 }

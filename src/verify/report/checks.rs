@@ -21,7 +21,7 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let lines = &evidence.optional.checks;
     let lane = |name: &str| {
         let stored = lines.iter().find_map(|line| match line {
-            Line::List { attempt, records } if attempt.check == name && attempt.is_good() => {
+            Line::List { attempt, records } if attempt.check == name && attempt.succeeded() => {
                 Some(records.iter().copied().collect::<BTreeSet<u64>>())
             }
             _ => None,
@@ -41,7 +41,7 @@ fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64
     let (phases, mut bars) = (evidence.run.phases, Vec::<State>::new());
     let is_lost = |attempt: &Attempt| {
         let listed = attempt.number.zip(stored);
-        attempt.is_good() && listed.is_some_and(|(number, stored)| !stored.contains(&number))
+        attempt.succeeded() && listed.is_some_and(|(number, stored)| !stored.contains(&number))
     };
     let is_alike = |a: &&Attempt, b: &&Attempt| {
         (&a.outcome, &a.from, a.is_slow(), is_lost(a))
@@ -52,7 +52,7 @@ fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64
         let (colour, label) = match first {
             _ if is_lost(first) => (Colour::Bad, LOST.to_owned()),
             _ if first.is_slow() => (Colour::Doubtful, "slow".to_owned()),
-            _ if first.is_good() => (Colour::Good, format!("ok from {}", first.from)),
+            _ if first.succeeded() => (Colour::Good, format!("ok from {}", first.from)),
             _ if first.has_failed() => (Colour::Bad, cause(&first.outcome)),
             _ => (Colour::Plain(0), "not observed".to_owned()),
         };
@@ -60,7 +60,7 @@ fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64
         let why = if is_lost(first) {
             LOST.to_owned()
         } else {
-            first.why()
+            first.reason()
         };
         let bar = State {
             from: first.start,

@@ -146,8 +146,8 @@ impl Comparison {
         if !self.figures.is_empty() {
             let table = Table::of(&self.figures)
                 .left("measurement", 33, |figure| &figure.what)
-                .right("first", 9, |figure| shown(figure.ms[0]))
-                .right("second", 9, |figure| shown(figure.ms[1]));
+                .right_aligned("first", 9, |figure| shown(figure.ms[0]))
+                .right_aligned("second", 9, |figure| shown(figure.ms[1]));
             let _ = write!(text, "\n{}", table.text());
         }
         text.push('\n');

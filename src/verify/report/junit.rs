@@ -98,11 +98,11 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
         cases.push(case(name.to_owned(), 0.0, broken));
     };
     let durable = "no acknowledged write is lost";
-    guarantee(durable, "ledger", verdict.ledger.sound());
+    guarantee(durable, "ledger", verdict.ledger.is_sound());
     let ordered = "the watch delivers each write once and in order";
-    guarantee(ordered, "watch", verdict.watch.sound());
+    guarantee(ordered, "watch", verdict.watch.is_sound());
     let linearizable = "calls to the same object are linearizable";
-    guarantee(linearizable, "registers", verdict.registers.sound());
+    guarantee(linearizable, "registers", verdict.registers.is_sound());
     let suite = Suite {
         timestamp: Some(verdict.started.to_string()),
         time: Some(seconds(length)),
@@ -145,7 +145,7 @@ pub(crate) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
         let (failure, skipped) = match &cell.seen {
             None => (None, message),
             Some(_) if cell.is_skipped() => (None, message),
-            Some(_) if cell.is_fine() => (None, None),
+            Some(_) if cell.is_as_expected() => (None, None),
             Some(_) => (message, None),
         };
         Case {

@@ -18,7 +18,7 @@ use crate::error::VerifyError;
 use crate::evidence::{Evidence, pretty, write_file};
 use crate::in_cluster_probes::every;
 use crate::judge::counted;
-use crate::operation::in_brief;
+use crate::operation::shorten_command;
 use crate::outage::Window;
 use crate::subject::is_emulated;
 use crate::summary::{self, facts, headline, never_started, resolution, unanswered, word};
@@ -179,7 +179,7 @@ fn budgets(verdict: &Verdict) -> Vec<Value> {
 fn command(verdict: &Verdict) -> Option<&str> {
     let record = verdict.operation.as_ref().or(verdict.during.first())?;
     let command = record.command.as_str();
-    (in_brief(command) != command).then_some(command)
+    (shorten_command(command) != command).then_some(command)
 }
 
 /// Lists the failed and slow requests, for readers who cannot hover over the timeline. Also returns their total,

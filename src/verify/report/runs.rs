@@ -48,7 +48,7 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
     let link = utf8_percent_encode(name, ESCAPED_IN_LINKS);
     if at.join("matrix.json").exists() {
         let (class, summary) = match Matrix::begun(&at) {
-            Ok(matrix) if matrix.is_fine() => ("pass", matrix.headline()),
+            Ok(matrix) if matrix.is_as_expected() => ("pass", matrix.headline()),
             // An unfinished matrix is void, unless a cell is already worse than expected.
             Ok(matrix) if matrix.cells.iter().all(is_fine_or_open) => ("void", matrix.headline()),
             Ok(matrix) => ("fail", matrix.headline()),
@@ -76,7 +76,7 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
 }
 
 fn is_fine_or_open(cell: &Cell) -> bool {
-    cell.is_fine() || cell.is_open()
+    cell.is_as_expected() || cell.is_open()
 }
 
 #[cfg(test)]

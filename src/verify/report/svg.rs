@@ -224,7 +224,7 @@ impl Drawing {
         for sample in samples {
             let decades = (sample.latency().as_secs_f64() * 1e3).max(1.0).log10() / 3.0;
             let height = round(3.0 + decades.min(1.0) * (TALL - 5.0));
-            let x = half(self.x(sample.start));
+            let x = round_to_half_pixel(self.x(sample.start));
             if last.0 == x && last.1 >= height {
                 continue;
             }
@@ -268,7 +268,7 @@ impl Drawing {
             let x = self.x(sample.start);
             let class = if sample.slow() { "slow" } else { "bad" };
             // Skip marks that would overlap: a ten-minute outage has tens of thousands, too many for a browser.
-            let looks = Some((class, half(x)));
+            let looks = Some((class, round_to_half_pixel(x)));
             if looks == before {
                 continue;
             }
@@ -320,7 +320,7 @@ fn round(value: f64) -> f64 {
 }
 
 /// Rounds to half a pixel, the finest visible difference.
-fn half(value: f64) -> f64 {
+fn round_to_half_pixel(value: f64) -> f64 {
     (value * 2.0).round() / 2.0
 }
 

@@ -50,7 +50,9 @@ impl Run<'_> {
         if let Some(running) = &self.running_checks {
             let hit = self.record.fault.hit().cloned().collect();
             let interrupt = &self.site.interrupt;
-            interrupt.run_until_cancelled(running.avoid(hit)).await;
+            interrupt
+                .run_until_cancelled(running.move_off_nodes(hit))
+                .await;
         }
     }
 

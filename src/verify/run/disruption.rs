@@ -15,7 +15,7 @@ use crate::evidence::Proof;
 use crate::inject::{InjectError, Injector, each};
 use crate::left;
 use crate::observation::{Occurrence, Phase, RECREATED};
-use crate::operation::{Operation, in_brief};
+use crate::operation::{Operation, shorten_command};
 use crate::recovery::{hosts_pods, recovery};
 use crate::scenario::Fault;
 use crate::timers::NodeTimers;
@@ -50,7 +50,7 @@ impl Run<'_> {
         match injector.choose(self.scenario).await {
             Ok(mut chosen) => {
                 if let Some(why) = self.unmeasured(chosen.node.as_ref()) {
-                    chosen.weaken(why);
+                    chosen.add_limitation(why);
                 }
                 // The worker may have been cordoned before, so that no pod has to move.
                 let empty = |node| !hosts_pods(&self.recorder.all(), node);
@@ -58,7 +58,7 @@ impl Run<'_> {
                 self.record.choose(chosen, self.scenario, nothing_moves);
                 self.record.timers = self.started_timers();
                 if let Some(command) = self.during {
-                    let command = in_brief(&command.scenario().target());
+                    let command = shorten_command(&command.scenario().target());
                     let during = format!(" during `{command}`");
                     self.record.fault.words.push_str(&during);
                 }
@@ -213,7 +213,7 @@ impl Run<'_> {
         let check = async |at_last| {
             let each = hit
                 .iter()
-                .map(|node| injector.lasts(self.scenario, node, at_last));
+                .map(|node| injector.check_still_active(self.scenario, node, at_last));
             let ended = join_all(each).await.into_iter().filter_map(Result::err);
             ended.collect::<Vec<_>>()
         };

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Run;
 use crate::evidence::Proof;
 use crate::observation::Phase;
-use crate::operation::{Ended, Operation, in_brief};
+use crate::operation::{Ended, Operation, shorten_command};
 
 /// The time from the command's start, or its cue, to the fault. By then a regent command is working on the cluster.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ impl Run<'_> {
             self.record.proofs.push(Proof {
                 what: format!(
                     "`{}` was running when the fault was injected",
-                    in_brief(&ended.record.command)
+                    shorten_command(&ended.record.command)
                 ),
                 holds: self.recorder.clock.at(at) >= fault,
             });

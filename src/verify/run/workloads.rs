@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{RECOVERY_TIMEOUT, Run};
-use crate::workload_impact::{Line, Watches, WorkloadBudgetCheck, so_far};
+use crate::workload_impact::{Line, Watches, WorkloadBudgetCheck, of_unfinished_run};
 
 /// The interval between two checks of whether the user's Services are back.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ impl Run<'_> {
             let lines = watches.lines();
             let is_over = node_time::since(began) >= timeout || self.site.interrupt.is_cancelled();
             if is_over
-                || !so_far(record, &self.recorder.all(), &lines)
+                || !of_unfinished_run(record, &self.recorder.all(), &lines)
                     .is_some_and(|it| it.is_recovering())
             {
                 return lines;

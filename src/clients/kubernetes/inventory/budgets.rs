@@ -111,7 +111,7 @@ impl Inventory {
                 }
             }
             for (name, (budget, pods)) in protected {
-                let outlook = self.outlook(budget, &pods, node, now);
+                let outlook = self.eviction_obstacle(budget, &pods, node, now);
                 if let Some((outlook, pod)) = outlook.zip(pods.first()) {
                     block(name, pod, outlook);
                 }
@@ -121,7 +121,7 @@ impl Inventory {
     }
 
     /// Why a budget would not let all of these pods leave their node; none if it would.
-    fn outlook(
+    fn eviction_obstacle(
         &self,
         budget: &PodDisruptionBudget,
         pods: &[&Pod],

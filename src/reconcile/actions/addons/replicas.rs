@@ -52,7 +52,7 @@ pub(crate) async fn await_dns_pods(
         return false;
     };
     let closed = closed(plan, &api.nodes).count();
-    let is_starting = |dns: Rollout| !dns.pinned && !dns.complete_but(closed);
+    let is_starting = |dns: Rollout| !dns.pinned && !dns.is_complete_except(closed);
     if !api.dns.is_some_and(is_starting) {
         return false;
     }

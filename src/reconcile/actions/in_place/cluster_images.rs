@@ -54,7 +54,7 @@ pub(super) async fn provide(
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
     let stored = retry(|| kubernetes.cluster_configuration()).await?;
-    let founded = retry(|| kubernetes.founded()).await?;
+    let founded = retry(|| kubernetes.init_objects()).await?;
     let mut missing = static_pod_images(&image::references(site.plan.kubernetes)?, &stored, node);
     missing.extend(addons::outdated(&site.plan, &founded.addons).into_values());
     let present = run_script(site, &node.name, LIST).await?;

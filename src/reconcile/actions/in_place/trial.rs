@@ -81,7 +81,7 @@ async fn try_kube_proxy(
     kubernetes: &Kubernetes,
     node: &NodePlan,
 ) -> Result<Option<Refusal>, ReconcileError> {
-    let images = retry(|| kubernetes.founded()).await?.addons;
+    let images = retry(|| kubernetes.init_objects()).await?.addons;
     let next_images = addons::outdated(&site.plan, &images);
     let config = retry(|| kubernetes.config_value("kube-system", PROXY, "config.conf")).await?;
     let (Some(running), Some(next), Some(config)) =

@@ -17,7 +17,7 @@ const KUBELET: &str = "kubelet";
 /// Checks the versions against a site's plan.
 pub(crate) async fn of_site(site: &Site, kubernetes: &Kubernetes) -> Check {
     let are_owners = site.lab.with_record(|it| it.keeps_versions(&site.plan));
-    let problem = match futures::try_join!(components(kubernetes), kubernetes.founded()) {
+    let problem = match futures::try_join!(components(kubernetes), kubernetes.init_objects()) {
         Ok((components, founded)) => problem(&site.plan, are_owners, &components, &founded),
         Err(error) => Some(chain(&error)),
     };

@@ -105,7 +105,7 @@ async fn distribute_ca(
     }
     fetch_kubeconfig(site, first).await?;
     let api = connect_api(site).await?;
-    api.vouch_for(&ca).await?;
+    api.publish_ca(&ca).await?;
     for node in site.plan.control_plane().filter(answer) {
         run_script(site, &node.name, BACK_UP_SOON).await?;
     }

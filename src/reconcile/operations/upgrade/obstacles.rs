@@ -28,7 +28,7 @@ pub(crate) async fn obstacles(
     let servers = now.plan.control_plane().map(|node| api_server(now, node));
     let servers = try_on_nodes(servers).await?;
     if let Some(kubernetes) = servers.first() {
-        for image in addons::foreign(wanted, &kubernetes.founded().await?.addons) {
+        for image in addons::foreign(wanted, &kubernetes.init_objects().await?.addons) {
             now.events.warn(format!(
                 "{image} is a custom image and is not upgraded; check that it works with Kubernetes {}",
                 wanted.kubernetes
@@ -143,7 +143,7 @@ async fn api_obstacles(
         let removed = servers.iter().map(|server| server.removed_apis(minor));
         let removed = try_on_nodes(removed).await?;
         for api in removed.into_iter().flatten().collect::<BTreeSet<_>>() {
-            let written = kubernetes.written_through(&api).await?;
+            let written = kubernetes.objects_written_through(&api).await?;
             refusals.push(in_use(&api, &written));
         }
     }

@@ -12,7 +12,7 @@ use crate::{Derivation, Store};
 
 impl Request {
     /// Changes what the request realises.
-    pub fn needing(self, needs: Needs) -> Self {
+    pub fn with_needs(self, needs: Needs) -> Self {
         Self { needs, ..self }
     }
 

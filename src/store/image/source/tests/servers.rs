@@ -30,7 +30,7 @@ const DOWNLOADED: [HostPart; 6] = [
 fn host_parts_from_upstream_need_neither_go_nor_debian() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
     let request = project.request(Source::Upstream, mirror.base());
-    let request = request.needing(needs(&DOWNLOADED, Architecture::Amd64));
+    let request = request.with_needs(needs(&DOWNLOADED, Architecture::Amd64));
     let image = request.complete(None).unwrap();
     assert!(image.is_in_store() && !image.has_root());
     assert_eq!(image.source(), Source::Upstream);
@@ -53,7 +53,7 @@ fn an_image_gains_only_the_parts_that_it_lacks() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
     let complete = |base: &str, part, image| {
         let request = project.request(Source::Auto, base);
-        let request = request.needing(needs(&[part], Architecture::Amd64));
+        let request = request.with_needs(needs(&[part], Architecture::Amd64));
         request.complete(image).unwrap()
     };
     let first = complete(mirror.base(), HostPart::Etcd, None);
@@ -75,7 +75,7 @@ fn an_image_gains_only_the_parts_that_it_lacks() {
 fn arm64_has_its_own_pins_files_and_manifests() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
     let request = project.request(Source::Auto, mirror.base());
-    let request = request.needing(needs(&DOWNLOADED, Architecture::Arm64));
+    let request = request.with_needs(needs(&DOWNLOADED, Architecture::Arm64));
     let node = request.complete(None).unwrap();
     project.assert_reported("only upstream has runc for arm64");
     let runc = node.program("runc", Architecture::Arm64).unwrap();
@@ -106,7 +106,7 @@ fn arm64_has_its_own_pins_files_and_manifests() {
 fn a_build_of_runc_for_arm64_is_refused_before_anything_is_stored() {
     let project = Project::new();
     let request = project.request(Source::Build, &closed_port());
-    let request = request.needing(needs(&DOWNLOADED, Architecture::Arm64));
+    let request = request.with_needs(needs(&DOWNLOADED, Architecture::Arm64));
     let error = request.complete(None).unwrap_err().to_string();
     assert!(error.contains("`source: upstream`"), "{error}");
     assert!(project.store().list().unwrap().is_empty());
@@ -117,7 +117,7 @@ fn a_cluster_that_is_too_old_gets_the_tools_for_a_backup() {
     let (project, mirror) = (Project::new(), mirror(|_| None));
     let request = project.request(Source::Upstream, mirror.base());
     let request = request.for_version(KubernetesVersion::any("1.27.3").unwrap());
-    let request = request.needing(needs(&[HostPart::Backup], Architecture::Amd64));
+    let request = request.with_needs(needs(&[HostPart::Backup], Architecture::Amd64));
     let parts = request.resolve().unwrap().host_parts(&lock()).unwrap();
     let inputs = parts[1].1.inputs();
     let names = Vec::from_iter(inputs.iter().filter_map(|it| it.name().split('-').next()));
