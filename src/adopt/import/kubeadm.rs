@@ -405,8 +405,8 @@ impl Converter<'_> {
     }
 
     fn proxy(&mut self) {
-        drop_unset(&mut self.input, |it| {
-            *it == "0s" || *it == "0" || *it == 0 || *it == false
+        drop_unset(&mut self.input, |value| {
+            *value == "0s" || *value == "0" || *value == 0 || *value == false
         });
         let mode = take(&mut self.input, "mode");
         // A skipped add-on phase takes precedence.

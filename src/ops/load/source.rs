@@ -108,8 +108,8 @@ impl Source {
                 }
                 let image = reference.to_string();
                 // Podman's name for local images is no registry.
-                if from.map_or(reference.registry == "localhost", |it| {
-                    it != Origin::Registry
+                if from.map_or(reference.registry == "localhost", |origin| {
+                    origin != Origin::Registry
                 }) {
                     return Err(LoadError::NotFound { image, local });
                 }

@@ -68,9 +68,9 @@ async fn refuse_foreign_objects(
 ) -> Result<(), ReconcileError> {
     let mut objects = objects(plan, addon);
     // An add-on's own namespace stands for everything in it.
-    objects.retain(|it| {
+    objects.retain(|object| {
         matches!(
-            it["metadata"]["namespace"].as_str(),
+            object["metadata"]["namespace"].as_str(),
             None | Some("kube-system")
         )
     });

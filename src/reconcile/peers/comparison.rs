@@ -60,10 +60,13 @@ pub(crate) fn unmet(
     let unmet = requirements
         .into_iter()
         .filter(|it| !own.contains(&it.question));
-    let gaps = unmet.filter_map(|it| {
-        let peer_has = peer.contains(&it.question);
-        let refuses = it.gap.refuses && peer_has;
-        (it.always || peer_has).then_some(Gap { refuses, ..it.gap })
+    let gaps = unmet.filter_map(|requirement| {
+        let peer_has = peer.contains(&requirement.question);
+        let refuses = requirement.gap.refuses && peer_has;
+        (requirement.always || peer_has).then_some(Gap {
+            refuses,
+            ..requirement.gap
+        })
     });
     gaps.collect()
 }

@@ -248,8 +248,8 @@ fn configured_pod(plan: &Plan, section: &Value) -> Value {
         .iter()
         .chain([&pki])
         .collect();
-    let volumes = mounts.iter().map(|it| {
-        json!({ "name": it["name"], "hostPath": { "path": it["hostPath"], "type": it["pathType"] } })
+    let volumes = mounts.iter().map(|mount| {
+        json!({ "name": mount["name"], "hostPath": { "path": mount["hostPath"], "type": mount["pathType"] } })
     });
     let flags = configured_flags(section).into_iter();
     let command: Vec<_> = flags

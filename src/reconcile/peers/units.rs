@@ -56,8 +56,9 @@ pub(super) fn files(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Vec<(St
                 "Environment" => {
                     let mut variables = shlex::split(value).unwrap_or_default();
                     // kubelet's flags and the proxy are read from the running process.
-                    variables.retain(|it| {
-                        !it.starts_with("KUBELET_") && !it.to_lowercase().contains("_proxy=")
+                    variables.retain(|variable| {
+                        !variable.starts_with("KUBELET_")
+                            && !variable.to_lowercase().contains("_proxy=")
                     });
                     for (name, value) in variables.iter().map(|it| adapted(pair, it)) {
                         section.push_str(&format!("Environment=\"{name}={value}\"\n"));

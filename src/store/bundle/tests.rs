@@ -205,21 +205,21 @@ fn a_damaged_file_is_refused_and_leaves_nothing() {
         damage(&sample);
         sample.assert_refused(reason);
     };
-    refused("a file has the hash", |it| {
-        it.edit(|_, contents| contents[0] ^= 1);
+    refused("a file has the hash", |sample| {
+        sample.edit(|_, contents| contents[0] ^= 1);
     });
     refused("truncated", |it| it.edit(|_, bytes| bytes.truncate(3)));
     refused("after its end", |it| it.edit(|_, bytes| bytes.push(0)));
-    refused("the limit is 64 MiB", |it| {
-        it.write(&[&MAGIC[..], &[0xff; 8]].concat());
+    refused("the limit is 64 MiB", |sample| {
+        sample.write(&[&MAGIC[..], &[0xff; 8]].concat());
     });
     refused("newer regent", |it| it.write(b"regent-bundle/2\n"));
-    refused("not a regent bundle", |it| {
-        fs::write(&it.file, "<html>").unwrap();
+    refused("not a regent bundle", |sample| {
+        fs::write(&sample.file, "<html>").unwrap();
     });
-    refused("truncated", |it| {
-        let bytes = fs::read(&it.file).unwrap();
-        fs::write(&it.file, &bytes[..bytes.len() - 1]).unwrap();
+    refused("truncated", |sample| {
+        let bytes = fs::read(&sample.file).unwrap();
+        fs::write(&sample.file, &bytes[..bytes.len() - 1]).unwrap();
     });
 }
 

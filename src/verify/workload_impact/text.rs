@@ -163,11 +163,11 @@ impl WorkloadImpact {
     /// Sums up the effect on the user's objects; None if there are none.
     pub(crate) fn sentence(&self) -> Option<String> {
         let mut own = self.services.iter().filter(|it| !it.system);
-        let degraded = own.find(|it| it.degraded_ms > 0.0).map(|it| {
-            let time = seconds(it.degraded_ms);
+        let degraded = own.find(|it| it.degraded_ms > 0.0).map(|service| {
+            let time = seconds(service.degraded_ms);
             format!(
                 "Service {} listed an endpoint on a lost node for {time}",
-                it.name
+                service.name
             )
         });
         let mut parts = Vec::from_iter(self.worst_outage().or(degraded));

@@ -51,8 +51,8 @@ pub(super) fn all(
 fn has_completed(service: &str, timeline: &Timeline<'_>) -> bool {
     let has_succeeded = |pod: &str| {
         let last = timeline.pods.get(pod).and_then(|versions| versions.last());
-        last.is_some_and(|it| {
-            it.state.owner.starts_with("Job/") && it.state.phase == Phase::Succeeded
+        last.is_some_and(|version| {
+            version.state.owner.starts_with("Job/") && version.state.phase == Phase::Succeeded
         })
     };
     timeline.slices.iter().any(|(name, versions)| {

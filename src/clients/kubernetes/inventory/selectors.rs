@@ -56,8 +56,9 @@ fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
 pub(super) fn selects(pod: &PodSpec, node: &Node) -> bool {
     let affinity = pod.affinity.as_ref();
     let affinity = affinity.and_then(|all| all.node_affinity.as_ref());
-    let required = affinity.and_then(|it| {
-        it.required_during_scheduling_ignored_during_execution
+    let required = affinity.and_then(|affinity| {
+        affinity
+            .required_during_scheduling_ignored_during_execution
             .as_ref()
     });
     has_all(node.metadata.labels.as_ref(), pod.node_selector.as_ref())

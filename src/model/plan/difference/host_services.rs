@@ -34,16 +34,16 @@ impl Changes {
             let [old, new] = [now, wanted].map(|it| value(it).unwrap_or("none".to_owned()));
             self.compare(HostService.at(key), &old, &new, Reach::Up);
         };
-        compare("kubeconfig.context", &|it| {
-            Some(it.kubeconfig.context.to_string())
+        compare("kubeconfig.context", &|plan| {
+            Some(plan.kubeconfig.context.to_string())
         });
-        compare("kubeconfig.port", &|it| {
-            Some(it.kubeconfig.port?.to_string())
+        compare("kubeconfig.port", &|plan| {
+            Some(plan.kubeconfig.port?.to_string())
         });
         let all = now.ports.iter().chain(&wanted.ports);
         for listen in all.map(PortMapping::listen).collect::<BTreeSet<_>>() {
-            compare(&format!("ports, {listen}"), &|it| {
-                let mapping = it.ports.iter().find(|port| port.listen() == listen)?;
+            compare(&format!("ports, {listen}"), &|plan| {
+                let mapping = plan.ports.iter().find(|port| port.listen() == listen)?;
                 Some(mapping.target.to_string())
             });
         }

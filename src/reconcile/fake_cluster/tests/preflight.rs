@@ -300,9 +300,9 @@ fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
 fn a_large_cluster_is_listed_in_pages() {
     on_cluster(1, 2, async |bench| {
         let node = |number, last| if number == last { "w2" } else { "elsewhere" };
-        let pods = (1..=5000).map(|it| {
-            let name = format!("db-{it}");
-            pod(&name, node(it, 5000), "ReplicaSet", "/var/lib/db")
+        let pods = (1..=5000).map(|number| {
+            let name = format!("db-{number}");
+            pod(&name, node(number, 5000), "ReplicaSet", "/var/lib/db")
         });
         let volumes = (1..=501).map(|it| volume(&format!("data-{it}"), node(it, 501)));
         bench.set_objects("pods", &pods.collect::<Vec<_>>());

@@ -117,9 +117,9 @@ fn a_missing_measurement_does_not_hide_a_missed_budget() {
         |it| lose_log(it, "w1"),
         |it| it.history.covered[2].watched = false,
         |it| _ = it.run.budgets_ms.insert(Budget::InformerStaleness, 2000),
-        |it| {
-            *it = affected("serviceOutage: 1h");
-            lose_api(it, 55);
+        |evidence| {
+            *evidence = affected("serviceOutage: 1h");
+            lose_api(evidence, 55);
         },
     ];
     for omit in omissions {

@@ -103,28 +103,33 @@ fn standstill(evidence: &mut Evidence, ms: Range<u64>) {
 fn no_stall_excuses_an_outage_that_does_not_end_by_itself() {
     let cases: [(&str, Spoil); 10] = [
         ("outage of reads: 30.", |it| outage(it, 0, 30_000)),
-        ("the reused connection: 12.", |it| {
-            outage(it, 20_000, 32_000);
+        ("the reused connection: 12.", |evidence| {
+            outage(evidence, 20_000, 32_000);
         }),
         ("outage of reads: no end", |it| outage(it, 40_000, 60_000)),
-        ("outage of the reused connection: 29.", |it| {
-            fail_each(it, Probe::ReusedConnection, 3, after(FAULT, 0..30_000));
+        ("outage of the reused connection: 29.", |evidence| {
+            fail_each(
+                evidence,
+                Probe::ReusedConnection,
+                3,
+                after(FAULT, 0..30_000),
+            );
         }),
-        ("outage of new connections: 30.", |it| {
-            standstill(it, 0..30_000);
+        ("outage of new connections: 30.", |evidence| {
+            standstill(evidence, 0..30_000);
         }),
-        ("longest gap of cluster DNS", |it| {
-            pod_requests(it, None, Dependency::ClusterDns, FAULT..HEAL).for_each(time_out);
+        ("longest gap of cluster DNS", |evidence| {
+            pod_requests(evidence, None, Dependency::ClusterDns, FAULT..HEAL).for_each(time_out);
         }),
         ("node Ready again: never", |it| it.run.phases.ready = None),
-        ("pods Ready elsewhere: never", |it| {
-            it.run.workload = Some(Workload { replicas: 2 });
+        ("pods Ready elsewhere: never", |evidence| {
+            evidence.run.workload = Some(Workload { replicas: 2 });
         }),
-        ("did not recover: DNS", |it| {
-            it.run.after = Some(vec!["DNS".to_owned()]);
+        ("did not recover: DNS", |evidence| {
+            evidence.run.after = Some(vec!["DNS".to_owned()]);
         }),
-        ("outage of any Service: 40.", |it| {
-            *it = affected("serviceOutage: 25s");
+        ("outage of any Service: 40.", |evidence| {
+            *evidence = affected("serviceOutage: 25s");
         }),
     ];
     for (reason, spoil) in cases {

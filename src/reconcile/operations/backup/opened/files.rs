@@ -67,8 +67,9 @@ impl Files {
     /// Whether IPv6 is the primary family of the cluster's Services.
     pub(super) fn has_ipv6_services(&self) -> bool {
         let ranges = self.api_server_flag("service-cluster-ip-range");
-        ranges.is_some_and(|it| {
-            it.split(',')
+        ranges.is_some_and(|ranges| {
+            ranges
+                .split(',')
                 .next()
                 .is_some_and(|first| first.contains(':'))
         })
