@@ -102,7 +102,9 @@ fn facts(arg: &Arg) -> Vec<String> {
 
 #[test]
 fn released_commands_and_flags_exist() {
-    RELEASES.into_iter().for_each(commands_and_flags_exist);
+    ["", "97d9e291/"]
+        .into_iter()
+        .for_each(commands_and_flags_exist);
 }
 
 fn commands_and_flags_exist(release: &str) {

@@ -11,7 +11,8 @@ use serde_json::Value;
 /// Fails if the last line of `output` lacks a key of a released result `json/NAME.json`, or has it with another type.
 pub(crate) fn check(name: &str, output: &str) -> Result<(), Box<dyn Error>> {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released");
-    let files = [".", "97d9e291"].map(|release| format!("{directory}/{release}/json/{name}.json"));
+    let files = [".", "97d9e291", "221c9aa5"]
+        .map(|release| format!("{directory}/{release}/json/{name}.json"));
     let files = files.iter().filter(|file| Path::new(file).exists());
     let released: Vec<_> = files.map(fs::read_to_string).collect::<Result<_, _>>()?;
     if released.is_empty() {

@@ -18,8 +18,8 @@ use regent_model::config::{Driver, DriverDecision, Machine};
 use regent_model::plan::Plan;
 use regent_ops::cluster_file::ClusterFile;
 
-/// The prefixes of the fixtures of release 0.1.0 and of commit `97d9e291`.
-const RELEASES: [&str; 2] = ["", "97d9e291/"];
+/// The prefixes of the fixtures of release 0.1.0, commit `97d9e291` and release 0.2.0.
+const RELEASES: [&str; 3] = ["", "97d9e291/", "221c9aa5/"];
 
 fn fixture(name: &str) -> Utf8PathBuf {
     Utf8Path::new(concat!(

@@ -106,8 +106,10 @@ fn the_record_of_a_cluster_of_host_nodes_opens() {
 }
 
 #[test]
-fn the_record_of_a_lab_of_97d9e291_opens() {
-    assert_eq!(names(&record("97d9e291/lab").1), ["lb1", "m1", "w1"]);
+fn the_records_of_labs_of_later_releases_open() {
+    for lab in ["97d9e291/lab", "221c9aa5/lab"] {
+        assert_eq!(names(&record(lab).1), ["lb1", "m1", "w1"]);
+    }
 }
 
 /// Opens a backup as a restore does. The fixtures are compressed and not encrypted, so gzip stands in for age.
@@ -133,6 +135,16 @@ fn a_backup_opens() {
     );
     assert_eq!(about.kubernetes, "v1.37.2");
     assert_eq!(about.revision, 521);
+}
+
+#[test]
+fn a_backup_of_release_0_2_opens() {
+    let plan = plan("221c9aa5/lab/cluster.yaml");
+    let about = backup("221c9aa5/lab/backup.tar.gz", &plan).unwrap().about;
+    assert_eq!(
+        (about.cluster.as_str(), about.node.as_str()),
+        ("released", "m1")
+    );
 }
 
 #[test]
@@ -199,20 +211,30 @@ fn is_judged_as_before(release: &str) {
 
 #[test]
 fn a_baseline_opens() {
-    let written: Value = text("baseline.json").parse().unwrap();
-    let scenario = written["scenario"].as_str().unwrap();
-    let baseline = Baseline::read(&fixture("baseline.json"), scenario, 4000).unwrap();
-    assert_eq!(baseline.rate_hz.map(u64::from), written["rate_hz"].as_u64());
-    assert_eq!(
-        serde_json::to_value(baseline).unwrap()["figures"],
-        written["figures"]
-    );
+    for file in ["baseline.json", "221c9aa5/baseline.json"] {
+        let written: Value = text(file).parse().unwrap();
+        let scenario = written["scenario"].as_str().unwrap();
+        let baseline = Baseline::read(&fixture(file), scenario, 4000).unwrap();
+        assert_eq!(baseline.rate_hz.map(u64::from), written["rate_hz"].as_u64());
+        assert_eq!(
+            serde_json::to_value(baseline).unwrap()["figures"],
+            written["figures"]
+        );
+    }
 }
 
 #[test]
 fn a_matrix_opens() {
-    let wanted = Matrix::wanted(&text("matrix.yaml"), "matrix.yaml".into()).unwrap();
-    let done = Matrix::begun(&fixture("")).unwrap();
+    ["", "221c9aa5/"].into_iter().for_each(matrix_opens);
+}
+
+fn matrix_opens(release: &str) {
+    let wanted = Matrix::wanted(
+        &text(&format!("{release}matrix.yaml")),
+        "matrix.yaml".into(),
+    )
+    .unwrap();
+    let done = Matrix::begun(&fixture(release)).unwrap();
     assert_eq!(done.cluster.as_ref().unwrap().as_str(), "released");
     json_keys::check("verify-matrix", &serde_json::to_string(&done).unwrap()).unwrap();
     for matrix in [&wanted, &done] {
