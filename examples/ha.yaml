@@ -50,7 +50,7 @@ upgrade:
 # Makes the cluster read-only. Backups still work.
 # changes: refused
 
-# On existing servers, `host` installs ordinary kubeadm nodes. The default runs each node in a system container.
+# Converts the container nodes that an earlier release created on servers to ordinary kubeadm nodes.
 # install: host
 # New host nodes of an adopted cluster get the same packages as its nodes, instead of binaries from the store.
 # packages: peers
@@ -112,7 +112,8 @@ loadBalancer:
   memory: 256MiB
   cpus: 1
   # `fastest` fails over in half a second, and `fast` within 2 seconds. `kubeadm-docs` follows kubeadm's guide.
-  tuning: fastest
+  # The default is `fastest` in a lab, and `fast` on servers.
+  # tuning: fastest
 
 # Pods leave a lost node after 30 seconds. With `stock`, the default on servers, they do after Kubernetes' six minutes.
 # podFailover: fast

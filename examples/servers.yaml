@@ -3,7 +3,6 @@
 # Run `regent doctor --ssh` to check the servers first. `regent down` returns them to their previous state.
 apiVersion: regent/v1
 name: servers
-install: host
 
 # SSH settings, if your ~/.ssh/config lacks them. A machine can override them:
 # {address: 192.0.2.11, host: a.example.org, port: 2222}.

@@ -74,11 +74,15 @@ fn the_examples_are_good() {
 }
 
 #[test]
-fn the_template_has_the_defaults_and_opens_the_lab() {
+fn the_template_differs_from_the_shortest_file_only_in_the_driver_the_add_ons_and_opening_the_lab()
+{
     let loaded = config::load(config::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
-    let mut expected = ClusterSpec::new("demo".parse().unwrap());
+    let shortest = "apiVersion: regent/v1\nname: demo\n";
+    let mut expected = config::load(shortest, "cluster.yaml", &MACHINE)
+        .unwrap()
+        .spec;
+    assert_eq!(expected, ClusterSpec::new("demo".parse().unwrap()));
     expected.kubeconfig.context = true;
-    expected.load_balancer.tuning = config::Tuning::Fastest;
     expected.network.egress = true;
     expected.hypervisor.driver = config::DriverChoice::Fixed(config::Driver::Lxc);
     expected.addons.storage = true;

@@ -79,7 +79,6 @@ impl Cluster {
             ("apiVersion", Some(json!("regent/v1"))),
             ("name", Some(json!(name.cloned().or_else(|| self.name())))),
             ("kubernetes", Some(json!(version))),
-            ("install", Some(json!("host"))),
             ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
             ("controlPlane", Some(control_plane)),
             ("workers", Some(workers)),

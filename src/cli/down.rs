@@ -15,8 +15,8 @@ use regent_ops::down;
 /// Removes every process, mount, namespace, network interface and file of the lab, whatever state it is in. The store,
 /// snapshots and evidence are kept.
 ///
-/// On servers, it removes the nodes that regent installed, with etcd's data, and needs the cluster's name as consent. A
-/// cluster that has only adopted nodes is forgotten, and keeps running.
+/// On servers, it removes the nodes that regent installed, with etcd's data, and needs the cluster's name as consent.
+/// Volumes and backups stay on the servers. A cluster that has only adopted nodes is forgotten, and keeps running.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

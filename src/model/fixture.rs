@@ -6,17 +6,19 @@ use crate::config::{ClusterSpec, Driver, Endpoint, MachineSpec, PodNetwork, Tuni
 use crate::plan::derive::{self, ReferencedFiles};
 use crate::plan::{EtcdClient, Plan};
 
-/// Returns the default spec with these numbers of nodes.
+/// Returns the default spec with these numbers of nodes. It has `tuning: fast`, so that it can be a new cluster on
+/// servers too.
 pub fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
+    spec.load_balancer.tuning = Tuning::Fast;
     spec.control_plane.count = control_plane;
     spec.workers.count = workers;
     spec
 }
 
-/// Returns the default plan with one change.
+/// Returns the plan of [`spec`] with the default numbers of nodes, and one change.
 pub fn planned(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
-    let mut spec = ClusterSpec::new("demo".parse().unwrap());
+    let mut spec = spec(3, 2);
     change(&mut spec);
     derive::plan(&spec, Driver::Lxc, ReferencedFiles::default())
 }

@@ -213,7 +213,9 @@ fn claim_name(
     if !take_back::is_known(&paths, record, cluster) && !was_adopted_through(running, through) {
         return Err(AdoptRefusal::NameTaken(name).into());
     }
-    let installed = record.nodes().filter(|node| !node.adopted);
+    let installed = record
+        .nodes()
+        .filter(|node| node.kind().is_installed_by_regent());
     let installed: BTreeSet<_> = installed.map(|node| node.name.to_string()).collect();
     if !installed.is_empty() {
         session.events.warn(format!(

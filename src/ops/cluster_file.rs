@@ -10,16 +10,14 @@ use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::lab::LabError;
 use regent_model::config::yaml::{self, Value};
 use regent_model::config::{
-    self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, KubernetesVersion, Machine,
-    Overrides,
+    self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, Existing, KubernetesVersion,
+    Machine, Overrides,
 };
 use regent_model::name::{ClusterName, LabId};
 use regent_model::plan::derive::{self, ReferencedFiles};
 use regent_model::plan::{KUBERNETES, Plan};
 
 use crate::referenced_files::{self, ReferencedFileError, mounts};
-
-pub(super) const POD_FAILOVER: &str = "podFailover";
 
 /// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
@@ -85,10 +83,10 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
     ) -> Result<Self, ClusterFileError> {
-        Self::overridden(path, machine, auto, &Overrides::new())
+        Self::overridden(path, machine, auto, &Overrides::new(), &Existing::default())
     }
 
-    /// Like [`Self::read`], with overrides.
+    /// Like [`Self::read`], with overrides, for a cluster that may exist.
     ///
     /// # Errors
     /// Also when the overrides make the file invalid.
@@ -97,8 +95,9 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
         overrides: &Overrides,
+        existing: &Existing,
     ) -> Result<Self, ClusterFileError> {
-        Self::read_with(path, machine, auto, overrides, true)
+        Self::read_with(path, machine, auto, overrides, existing, true)
     }
 
     /// Like [`Self::read`], without reading manifests, patches or image archives.
@@ -110,7 +109,14 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
     ) -> Result<Self, ClusterFileError> {
-        Self::read_with(path, machine, auto, &Overrides::new(), false)
+        Self::read_with(
+            path,
+            machine,
+            auto,
+            &Overrides::new(),
+            &Existing::default(),
+            false,
+        )
     }
 
     /// Reads the file with overrides, and if `whole` also the manifests, patches and image archives that it names.
@@ -119,10 +125,11 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
         overrides: &Overrides,
+        existing: &Existing,
         whole: bool,
     ) -> Result<Self, ClusterFileError> {
         let text = config::text(&bytes(path)?, path.as_str()).map_err(ClusterFileError::Wrong)?;
-        let loaded = config::load_with(&text, path.as_str(), machine, overrides);
+        let loaded = config::load_with(&text, path.as_str(), machine, overrides, existing);
         let mut loaded = loaded.map_err(ClusterFileError::Wrong)?;
         mounts::resolve(&mut loaded.spec.mounts, path);
         if whole && let Err(problem) = mounts::check(&loaded.spec.mounts) {
@@ -193,8 +200,6 @@ pub struct Head {
     pub id: Option<LabId>,
     /// Whether commands may change it.
     pub changes: Consent,
-    /// Whether the file has the key `podFailover`.
-    pub has_pod_failover: bool,
 }
 
 /// Reads a file's [`Head`].
@@ -219,12 +224,7 @@ pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     };
     let id = top_level_values(&text, "id").pop();
     let id = id.and_then(|id| id.try_into().ok());
-    Ok(Head {
-        name,
-        id,
-        changes,
-        has_pod_failover: !top_level_values(&text, POD_FAILOVER).is_empty(),
-    })
+    Ok(Head { name, id, changes })
 }
 
 /// Returns the value of every occurrence of a top-level key. A value that is not a scalar is empty.

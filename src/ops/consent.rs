@@ -54,7 +54,8 @@ pub(super) fn side_effects(plan: &Plan, impacts: &[ServerImpact]) -> String {
     if impacts.contains(&ServerImpact::Unreachable) {
         text += "; until then everything else on an affected server is unreachable too";
     }
-    if plan.hosts().next().is_some() && impacts.contains(&ServerImpact::WholeServer) {
+    let has_hosts = plan.nodes.iter().any(|node| node.kind().is_host());
+    if has_hosts && impacts.contains(&ServerImpact::WholeServer) {
         text += "; it also affects all other workloads on a host node's server";
     }
     text

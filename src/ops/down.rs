@@ -46,7 +46,7 @@ pub fn run(session: &Session, options: Options) -> Result<ClusterName, CommandEr
     if !erased.is_empty() {
         let nodes: Vec<_> = erased.iter().map(NodeName::to_string).collect();
         let impact = format!(
-            "this deletes the cluster from {}, with etcd's data and the CA, and on container nodes with all volumes and backups",
+            "this deletes the cluster from {}, with etcd's data and the CA",
             abridged(&nodes, 6)
         );
         session.confirm(&name, confirmed, &impact)?;

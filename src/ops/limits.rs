@@ -84,7 +84,10 @@ pub(super) async fn require(site: &Site, operation: Operation) -> Result<(), Com
 /// Fails if the cluster would not let one of regent's nodes join again. What the user could accept, they have accepted
 /// at its first join.
 pub(super) async fn require_rejoin(site: &Site, name: &NodeName) -> Result<(), CommandError> {
-    let node = site.plan.node(name).filter(|node| !node.adopted);
+    let node = site
+        .plan
+        .node(name)
+        .filter(|node| node.kind().is_installed_by_regent());
     let operation = match node.filter(|_| site.lab.record().is_adopted()) {
         Some(node) if node.role == NodeRole::ControlPlane => Operation::JoinControlPlane,
         Some(node) if node.role == NodeRole::Worker => Operation::JoinWorker,

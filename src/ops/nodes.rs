@@ -109,7 +109,6 @@ mod tests {
     fn a_host_node_answers_to_its_short_name() {
         let file = "apiVersion: regent/v1
 name: demo
-install: host
 controlPlane: {machines: [{address: 192.0.2.1, name: s1}, {address: 192.0.2.2, name: Db.Example.ORG}, {address: 192.0.2.3, name: s3}]}
 workers: {machines: [{address: 192.0.2.4, name: s4}]}
 loadBalancer: {on: controlPlane, address: 192.0.2.250}

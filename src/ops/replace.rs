@@ -51,7 +51,7 @@ fn complete_image(session: &Session) -> Result<Option<NodeImage>, CommandError> 
     let paths = session.own_paths(LockMode::Look)?;
     let record = Record::read(&paths)?;
     let plan = record.as_ref().and_then(Record::settled);
-    let plan = plan.filter(|plan| plan.hosts().any(|it| it.kind().is_installed_by_regent()));
+    let plan = plan.filter(|plan| plan.installs_hosts());
     plan.map(|plan| session.image_for_up(&paths, plan, false, false))
         .transpose()
 }

@@ -19,7 +19,7 @@ pub use servers::Naming;
 
 use regent_infra::lab::{LabError, Record};
 use regent_model::config::{
-    Consent, Diagnostics, DriverDecision, KubernetesVersion, Limit, Machine, Overrides,
+    Consent, Diagnostics, DriverDecision, Existing, KubernetesVersion, Limit, Machine, Overrides,
 };
 use regent_model::event::Events;
 use regent_model::name::ClusterName;
@@ -27,7 +27,7 @@ use regent_model::plan::{KUBERNETES, Plan, derive};
 use regent_store::{Caches, OnMiss};
 use regent_verify::{Checks, Operation};
 
-use super::cluster_file::{self, ClusterFile, ClusterFileError, Head, POD_FAILOVER};
+use super::cluster_file::{self, ClusterFile, ClusterFileError, Head};
 use super::{CommandError, LockMode, identity, load};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
@@ -106,10 +106,9 @@ impl Session<'_> {
         version: Option<KubernetesVersion>,
     ) -> Result<ClusterFile, CommandError> {
         let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
-        let mut overrides = self.kept_values();
-        overrides.extend(version);
+        let (overrides, existing) = (Overrides::from_iter(version), self.existing());
         let auto = |cluster: &_| self.auto_driver(cluster);
-        let file = ClusterFile::overridden(&self.file, machine, auto, &overrides)?;
+        let file = ClusterFile::overridden(&self.file, machine, auto, &overrides, &existing)?;
         self.select(file, naming)
     }
 
@@ -125,23 +124,37 @@ impl Session<'_> {
         &self,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
     ) -> Result<ClusterFile, ClusterFileError> {
-        let kept = self.kept_values();
-        ClusterFile::read_with(&self.file, &Machine::default(), auto, &kept, false)
+        let (overrides, existing) = (Overrides::new(), self.existing());
+        ClusterFile::read_with(
+            &self.file,
+            &Machine::default(),
+            auto,
+            &overrides,
+            &existing,
+            false,
+        )
     }
 
-    /// The values that an existing cluster keeps if its file omits their keys, since defaults are for new clusters. They
-    /// go into the file as it is read, so that its budgets and checks follow them.
-    pub(super) fn kept_values(&self) -> Overrides {
-        let pod_failover = || {
-            let name = self.head().ok().filter(|it| !it.has_pod_failover)?.name;
-            let of_twin = self.twin.then(|| self.paths(&name.twin()));
-            let labs = [of_twin, self.lab_of_caller(&name), Some(self.paths(&name))];
-            let mut labs = labs.into_iter().flatten();
-            let record = labs.find_map(|paths| Record::read(&paths).ok().flatten())?;
-            let kept = record.running()?.timers().pod_failover;
-            Some((POD_FAILOVER.to_owned(), kept.to_string()))
-        };
-        pod_failover().into_iter().collect()
+    /// What the file's cluster keeps where the file omits a key. An existing twin keeps its own timers.
+    fn existing(&self) -> Existing {
+        let mut existing = self.existing_cluster();
+        let head = self.twin.then(|| self.head().ok()).flatten();
+        let twin = head.and_then(|head| self.readable_record(&head.name.twin()));
+        if let Some(plan) = twin.as_ref().and_then(Record::running) {
+            (existing.tuning, existing.pod_failover) = (Some(plan.tuning), Some(plan.pod_failover));
+        }
+        existing
+    }
+
+    /// What the cluster itself keeps, whether or not the command works on its twin.
+    pub(super) fn existing_cluster(&self) -> Existing {
+        let record = self.head().ok().and_then(|Head { name, .. }| {
+            let paths = self
+                .lab_of_caller(&name)
+                .unwrap_or_else(|| self.paths(&name));
+            Record::read(&paths).ok()?
+        });
+        record.as_ref().map(Record::existing).unwrap_or_default()
     }
 
     /// Chooses the file's patch release and its nodes' names, puts its binary caches to use, adds the images from `regent load`, and

@@ -163,7 +163,7 @@ fn node_object<'a>(nodes: &'a [Value], node: &NodePlan) -> Option<&'a Value> {
 
 /// Whether a node copies a peer when it joins.
 pub(super) fn applies(site: &Site, node: &NodePlan) -> bool {
-    node.kind() == NodeKind::Host && site.is_adopted()
+    node.joins() && node.kind() == NodeKind::Host && site.is_adopted()
 }
 
 /// The host nodes that may serve as a peer, best first: Ready, of the same role and version, and adopted. `nodes` are the
@@ -322,26 +322,4 @@ pub(super) fn no_peer() -> Gap {
         "no host node of the cluster answers, so it gets only the settings in kubeadm's ConfigMaps",
         "if a node of its role is down, start it first",
     )
-}
-
-/// The gaps of a container node in an adopted cluster. It copies only the files in kubeadm's configuration.
-pub(super) fn container_gaps(cluster: &Cluster) -> Vec<Gap> {
-    let fix = "set `install: host` in cluster.yaml";
-    let mut ids = cluster
-        .nodes
-        .iter()
-        .map(|it| facts::text(&it["spec"]["providerID"]));
-    vec![match ids.find(|id| !id.is_empty()) {
-        Some(id) => Gap::refusal(
-            format!(
-                "the cluster's Nodes have a providerID, such as {id}; a container node gets none, and a cloud \
-                 controller may delete its Node"
-            ),
-            fix,
-        ),
-        None => Gap::warning(
-            "a container node does not get the edits in its peers' static pods, kubelet and containerd",
-            fix,
-        ),
-    }]
 }

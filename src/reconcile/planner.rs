@@ -151,7 +151,8 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
     }
     let lacks_images = facts.nodes().filter(|node| {
         // An adopted node may have joined another cluster.
-        let may_load = node.joins() && (!node.adopted || facts.has_joined(node));
+        let may_load =
+            node.joins() && (node.kind().is_installed_by_regent() || facts.has_joined(node));
         let mut archives = images::archives_for(facts.wanted, node);
         let is_missing = |archive| !facts.shows(node, |guest| guest.loaded(archive));
         may_load && !facts.boots_late(node) && archives.any(is_missing)

@@ -144,13 +144,13 @@ async fn check_plan(site: &Site, request: &Request<'_>) -> Vec<Refusal> {
     refusals
 }
 
-/// Refuses `--renew` if regent has installed nodes, but none boots its image.
+/// Refuses `--renew` if regent has installed nodes, but can recreate none from an image.
 fn nothing_to_renew(plan: &Plan) -> Option<Refusal> {
     let mut kinds = plan.nodes.iter().map(NodePlan::kind);
-    let has_images = kinds.clone().any(NodeKind::has_regent_image);
-    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal::of_cluster(
-        "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system",
-        "update the servers with their package manager; to install a node again, run `regent replace NODE`",
+    let can_renew = kinds.clone().any(NodeKind::is_recreatable);
+    (!can_renew && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal::of_cluster(
+        "`--renew` recreates nodes from a new image, which regent does only in a lab",
+        "update the servers with their package manager; to install a host node again, run `regent replace NODE`; to convert container nodes, set `install: host`",
     ))
 }
 
@@ -200,7 +200,15 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
         Err(error) => report.api_error = Some(chain(&error)),
     }
     let addresses = node_addresses::check(scope.wanted, &scope.configured());
-    let found = [addresses, files, tools, servers, peers.obstacles];
+    let containers = servers::missing_containers(scope.wanted, &domains);
+    let found = [
+        containers,
+        addresses,
+        files,
+        tools,
+        servers,
+        peers.obstacles,
+    ];
     report.obstacles.extend(found.concat());
     report.warnings.extend(peers.warnings);
     report.skip(site);

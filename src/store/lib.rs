@@ -57,7 +57,7 @@ pub use regent_model::sha256::{Sha256, Sha256Error, Sha256Writer};
 pub use registry::{Registration, write_atomically};
 pub use sandbox::Sandboxed;
 pub use schedule::Lane;
-pub use sent::{archive, gzipped, packed};
+pub use sent::{gzipped, packed};
 pub use substitute::{Caches, OnMiss};
 pub use tree::{Tree, normalise};
 pub use verify::{Checked, Finding};

@@ -48,7 +48,7 @@ pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
     // These come from cluster.yaml, and the record may lack them.
     plan.take_command_options(&before.plan);
     // An `up` that changed the timers has recorded the file's budgets, with their new defaults.
-    if (plan.tuning, plan.pod_failover) == (before.plan.tuning, before.plan.pod_failover) {
+    if plan.timers() == before.plan.timers() {
         plan.budgets = before.plan.budgets;
     }
     let parts = record.image.map(|image| image.parts).unwrap_or_default();

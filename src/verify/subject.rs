@@ -38,9 +38,11 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
         ("kubernetes".to_owned(), site.plan.kubernetes.to_string()),
         ("tuning".to_owned(), site.plan.tuning.to_string()),
         ("driver".to_owned(), site.plan.driver.to_string()),
+        (
+            "pod failover".to_owned(),
+            site.plan.pod_failover.to_string(),
+        ),
     ]);
-    let pods = site.plan.pod_failover;
-    versions.extend(pods.map(|it| ("pod failover".to_owned(), it.to_string())));
     if site.plan.is_slowed() {
         versions.insert(SLOWDOWN.to_owned(), site.plan.slowdown.to_string());
     }

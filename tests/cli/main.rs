@@ -2,11 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod absent_keys;
 mod backups;
 mod consent;
 mod files;
 mod flags;
-mod pod_failover;
 mod report;
 mod same_name;
 mod stored_cluster;

@@ -14,7 +14,7 @@ use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_infra::lab::LabPaths;
-use regent_model::config::{Driver, DriverDecision, Machine};
+use regent_model::config::{Driver, DriverDecision, Existing, Machine};
 use regent_model::plan::Plan;
 use regent_ops::cluster_file::ClusterFile;
 
@@ -33,15 +33,25 @@ fn text(name: &str) -> String {
     fs::read_to_string(fixture(name)).unwrap()
 }
 
-/// The plan that the current code derives from a released `cluster.yaml`.
+/// The plan that the current code derives from a released `cluster.yaml`, for a new cluster.
 fn plan(name: &str) -> Plan {
+    plan_for(name, &Existing::default())
+}
+
+fn plan_for(name: &str, existing: &Existing) -> Plan {
     let containers = |_: &_| {
         Ok(DriverDecision {
             driver: Driver::Lxc,
             reason: "the test asks for it".to_owned(),
         })
     };
-    let file = ClusterFile::read(&fixture(name), &Machine::default(), containers);
+    let file = ClusterFile::overridden(
+        &fixture(name),
+        &Machine::default(),
+        containers,
+        &Default::default(),
+        existing,
+    );
     file.unwrap().plan
 }
 

@@ -12,7 +12,7 @@ use regent_store::image::Pins;
 use regent_verify::{self, Baseline, Evidence, Grade, Matrix, Seen, Verdict};
 use serde_json::Value;
 
-use crate::{RELEASES, Scratch, fixture, json_keys, plan, text};
+use crate::{RELEASES, Scratch, fixture, json_keys, plan, plan_for, text};
 
 /// Reads a released record, and checks that its unchanged `cluster.yaml` asks for the same nodes.
 fn record(kind: &str) -> (Record, Plan) {
@@ -29,7 +29,8 @@ fn record(kind: &str) -> (Record, Plan) {
     assert_eq!(serde_json::from_str::<Record>(&rewritten).unwrap(), record);
 
     let recorded = record.plan.clone().unwrap();
-    let wanted = plan(&format!("{kind}/cluster.yaml"));
+    let wanted = plan_for(&format!("{kind}/cluster.yaml"), &record.existing());
+    assert_eq!(wanted.timers(), recorded.timers());
     regent_reconcile::check_reachable(&paths, &wanted).unwrap();
     assert_eq!(recorded.kubernetes.tag(), "v1.37.2");
     // A node is recreated if one of these differs.
@@ -39,6 +40,7 @@ fn record(kind: &str) -> (Record, Plan) {
             .map(|node| {
                 (
                     node.name.clone(),
+                    node.kind(),
                     node.address,
                     node.memory,
                     node.cpus,

@@ -74,11 +74,8 @@ pub fn five_servers_are_bare(workspace: &Workspace) -> Result<Servers> {
 }
 
 /// Creates and deletes a cluster on the five servers, and returns the seconds of `up`.
-fn time_up(servers: &Servers, install: &str, before_down: &str) -> Result<f64> {
-    describe(
-        servers,
-        &format!("install: {install}\n{}", masters(&[FIRST, SECOND, THIRD])),
-    )?;
+fn time_up(servers: &Servers) -> Result<f64> {
+    describe(servers, &masters(&[FIRST, SECOND, THIRD]))?;
     servers.edit(
         "workers: {count: 0}",
         &format!("workers: {{machines: [{FOURTH}, 198.18.0.25]}}"),
@@ -91,47 +88,22 @@ fn time_up(servers: &Servers, install: &str, before_down: &str) -> Result<f64> {
             .count(),
         5,
     )?;
-    servers.on(1, before_down)?;
     servers.run_confirmed("down").map(|_| took)
 }
 
-/// The first turn fills the store's caches, and does not count.
-pub fn time_host_nodes_beside_containers(servers: &Servers) -> Result {
-    let turn = |_| {
-        Ok([
-            time_up(servers, "container", "true")?,
-            time_up(servers, "host", "true")?,
-        ])
-    };
-    let turns = (0..=runs()).map(turn).collect::<Result<Vec<_>>>()?;
-    println!("| seconds | container nodes | host nodes | ratio |");
-    let of = |kind: usize| Spread::of(turns[1..].iter().map(|turn| turn[kind]));
-    compare("up", &of(0), &of(1));
-    Ok(())
-}
-
-/// The servers already have the images, as a lab's nodes do: five copies, unpacked on two cores, would say nothing about real
-/// servers.
+/// The first turn fills the store's caches, and does not count. Five installations share this machine's cores, which real
+/// servers would not.
 pub fn time_servers_beside_a_lab(servers: &Servers) -> Result {
     let lab = Lab::second(servers.workspace())?;
     lab.write("loadBalancer: {on: controlPlane}\n")?;
-    time_up(
-        servers,
-        "container",
-        "cp -al /var/lib/regent-node/images /var/lib/images",
-    )?;
-    servers.share("images")?;
+    time_up(servers)?;
     let (mut in_a_lab, mut on_servers) = (Vec::new(), Vec::new());
     for _ in 0..runs() {
-        servers.on_all(
-            "mkdir -m 700 /var/lib/regent-node; cp -al /var/lib/images /var/lib/regent-node",
-        )?;
-        on_servers.push(time_up(servers, "container", "true")?);
+        on_servers.push(time_up(servers)?);
         in_a_lab.push(seconds(|| lab.run("up"))?);
         lab.run("down")?;
     }
     println!("| seconds | a lab | servers | ratio |");
     compare("up", &Spread::of(in_a_lab), &Spread::of(on_servers));
-    servers.on_all("rm -r /var/lib/images")?;
     servers.are_as_before()
 }

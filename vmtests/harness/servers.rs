@@ -209,16 +209,6 @@ impl Servers {
         done
     }
 
-    /// Copies a directory in the first server's `/var/lib` to all the others.
-    pub fn share(&self, directory: &str) -> Result {
-        let copy = |other| {
-            self.rack
-                .call("share", other, &[&self.all[0].name, directory])
-                .map(drop)
-        };
-        self.all[1..].iter().try_for_each(copy)
-    }
-
     /// Permanently cuts the power of a server.
     pub fn lose(&self, server: usize) -> Result {
         self.rack.call("cut", self.server(server), &[]).map(drop)

@@ -48,7 +48,6 @@ pub fn fill_for_host_nodes() -> Result {
     const FILE: &str = "\
 apiVersion: regent/v1
 name: parts
-install: host
 network: {cidr: 198.18.0.0/24}
 controlPlane: {machines: [198.18.0.21]}
 workers: {count: 0}

@@ -126,8 +126,8 @@ capabilities! {
     }
     "Servers" {
         HostNodes, Real, "A new cluster of host nodes";
-        ContainerNodes, Real, "Container nodes, and servers as load balancers";
-        Conversion, Real, "Converting container nodes to host nodes";
+        BalancerServers, Real, "Servers as dedicated load balancers";
+        Conversion, Real, "Converting container nodes to host nodes", "A released regent creates the containers. Their upgrade in place is tested only on the nodes of a lab.";
         WithoutRoot, Real, "Managing servers without root";
         Logins, Real, "Jump hosts and noisy logins", "Tests without a cluster log in with bash, dash, zsh, fish and tcsh.";
         Adoption, Real, "`adopt`";

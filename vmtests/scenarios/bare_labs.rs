@@ -82,7 +82,7 @@ pub fn a_lab_comes_and_goes(image: &NodeImage) -> Result {
     assert!(!again.boot(first)?);
     let nodes = [first, second].map(|node| (node.name.clone(), DomainState::Running));
     assert_eq!(again.on(again.provider.nodes())?, nodes);
-    again.on(again.provider.remove_node(&second.name, false))?;
+    again.on(again.provider.remove_node(&second.name))?;
     assert!(!paths.node(&second.name).exists());
     drop(again);
 
@@ -343,7 +343,7 @@ fn a_namesake_lives_on(state: &State, lab: &Running, node: &NodePlan, image: &No
     let plan = planned("elsewhere")?;
     let elsewhere = Running::start(state.path(), &plan, image)?;
     foreign(&elsewhere, "create", &node.domain, SLEEP)?;
-    lab.on(lab.provider.remove_node(&node.name, false))?;
+    lab.on(lab.provider.remove_node(&node.name))?;
     assert!(lab.boot(node)?);
     assert_eq!(virsh(&elsewhere, &["domstate", &node.domain])?, "running");
     drop(elsewhere);

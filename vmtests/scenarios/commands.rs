@@ -104,7 +104,7 @@ fn reverts_at(lab: &Lab, verify: Background, signal: Signal) -> Result {
     };
     let verdict: Value = fs::read_to_string(run.join("verdict.json"))?.parse()?;
     equal(&verdict["reasons"][0], "the run was interrupted")?;
-    equal(&verdict["subject"]["versions"]["tuning"], "fast")?;
+    equal(&verdict["subject"]["versions"]["tuning"], "fastest")?;
     lab.run("up").map(drop)
 }
 

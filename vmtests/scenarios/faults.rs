@@ -149,7 +149,7 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
         api: 6443,
         address: node.address,
         endpoint: 6443,
-        adopted: true,
+        is_host: true,
     };
     let hour = Duration::from_secs(3600);
     for what in [
@@ -169,9 +169,9 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
         eventually(|| expect(!shows()?, format!("no {what:?} afterwards")))?;
     }
     let before = running.run(node, "cat /proc/sys/kernel/random/boot_id")?;
-    let script = include_str!("../../src/infra/provider/machines/node.sh");
+    let script = include_str!("../../src/infra/provider/machines/outage.sh");
     // An emulated machine may reset before it responds.
-    let asked = running.run(node, &format!("set -- reset_host\n{script}"));
+    let asked = running.run(node, &format!("set -- reset_server\n{script}"));
     running
         .answers_anew(node, &before)
         .map_err(|error| format!("{error}, after {asked:?}").into())

@@ -3,7 +3,7 @@
 pub mod aged;
 pub mod any_cluster;
 pub mod balancer;
-pub mod containers;
+pub mod bare;
 pub mod conversion;
 pub mod defects;
 pub mod endpoint;

@@ -165,36 +165,70 @@ pub fn one_server_is_bare(workspace: &Workspace) -> Result<Servers> {
     Servers::start(workspace, &[&DEBIAN])
 }
 
-/// Its node is a container.
+/// Its node is a container, whose files outlast `down`. Its backup is then restored on a host node.
 pub fn a_server_of_release_0_1_keeps_working(servers: &Servers) -> Result {
-    take_over_a_server(servers, RELEASES[0])
+    take_over_a_server(servers, RELEASES[0])?;
+    servers.run(&format!("ssh m1 touch {MARK}"))?;
+    servers.run("backup --out backup.age")?;
+    let removal = printed(&servers.output(&servers.confirmed("down")?)?);
+    contains(removal, "stay on the server in /var/lib/regent-kept-")?;
+    servers.on(1, &format!("cd /var/lib/regent-kept-*/root; ls .{MARK} var/lib/regent/backups/*.age; test ! -e etc/kubernetes/pki"))?;
+    delete_kept_files(servers)?;
+    servers.are_as_before()?;
+
+    servers.run(&format!("up {FROM_BACKUP}"))?;
+    servers.has_nodes("server1")?;
+    servers.has_stored("released")?;
+    remove_the_host_node(servers)
 }
 
 /// Its node is the server itself, which has a host record.
 pub fn a_server_of_97d9e291_keeps_working(servers: &Servers) -> Result {
-    take_over_a_server(servers, RELEASES[1])
+    take_over_a_server(servers, RELEASES[1])?;
+    remove_the_host_node(servers)
 }
 
-/// The released binary creates a cluster from its own file. The current one runs it without recreating the node, and then
-/// leaves the server as it was.
+/// Only its backups stay.
+fn remove_the_host_node(servers: &Servers) -> Result {
+    servers.run_confirmed("down")?;
+    servers.on(1, "rm -rf /var/lib/regent/backups")?;
+    servers.are_as_before()
+}
+
+/// Deletes the files that removed container nodes have left, as regent's warning says.
+pub fn delete_kept_files(servers: &Servers) -> Result {
+    servers.on_all("rm -rf /var/lib/regent-kept-*")
+}
+
+/// Has a released regent create the cluster of `cluster.yaml`.
+pub fn create_on_servers(servers: &Servers, release: &str) -> Result {
+    // The rack reaches no mirror.
+    let builder = Lab::second(servers.workspace())?;
+    builder.put("cluster.yaml", servers.text()?)?;
+    run_released(&builder, release, "store build")?;
+    run_released(servers, release, "up")
+}
+
+/// Checks that `up` with the unchanged file recreates no node.
+pub fn up_keeps_every_node(servers: &Servers) -> Result {
+    let uids = servers.get("nodes", "..metadata.uid")?;
+    servers.run("up")?;
+    servers.is_unchanged()?;
+    equal(servers.get("nodes", "..metadata.uid")?, uids)
+}
+
+/// The released binary creates a cluster from its own file, and the current one runs it.
 fn take_over_a_server(servers: &Servers, release: &str) -> Result {
     let released = |line: &str| run_released(servers, release, line);
     servers.forget_the_cluster()?;
     released(&format!("init --ssh {FIRST} --endpoint {ENDPOINT}"))?;
     servers.rename_the_cluster()?;
-    // The rack reaches no mirror.
-    let builder = Lab::second(servers.workspace())?;
-    builder.put("cluster.yaml", servers.text()?)?;
-    run_released(&builder, release, "store build")?;
-    released("up")?;
+    let recipient = servers.age_recipient()?;
+    servers.append(&format!("backup: {{recipient: {recipient}}}"))?;
+    create_on_servers(servers, release)?;
     released("kubectl create configmap released")?;
-    let uids = servers.get("nodes", "..metadata.uid")?;
 
     servers.is_healthy()?;
-    servers.run("up")?;
-    servers.is_unchanged()?;
-    equal(servers.get("nodes", "..metadata.uid")?, uids)?;
-    servers.has_stored("released")?;
-    servers.run_confirmed("down")?;
-    servers.are_as_before()
+    up_keeps_every_node(servers)?;
+    servers.has_stored("released")
 }

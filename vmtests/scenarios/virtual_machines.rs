@@ -86,7 +86,7 @@ pub fn a_vm_shares_directories_of_the_host(image: &NodeImage) -> Result {
     running.inject(node, Fault::PowerCut)?;
     running.heal(node)?;
     equal(running.run(node, "cat /config/proof")?, "kept\n")?;
-    running.on(running.provider.remove_node(&node.name, false))?;
+    running.on(running.provider.remove_node(&node.name))?;
     drop(running);
     state.down(&plan)?;
     equal(std::fs::read_to_string(host.join("proof"))?, "kept\n")?;
@@ -197,7 +197,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Result {
         expect(whole, format!("each change once, not {heard:?}"))
     })?;
 
-    running.on(running.provider.remove_node(&node.name, false))?;
+    running.on(running.provider.remove_node(&node.name))?;
     assert!(!paths.node(&node.name).exists());
     let left = [(balancer.name.clone(), DomainState::Running)];
     assert_eq!(running.on(running.provider.nodes())?, left);

@@ -124,7 +124,6 @@ impl<'i> Nodes<'i> {
             "apiVersion": "regent/v1",
             "name": "servers",
             "kubernetes": version.to_string(),
-            "install": "host",
             "controlPlane": {"machines": control_plane},
             "workers": match machines.collect::<Vec<_>>() {
                 none if none.is_empty() => json!({"count": 0}),

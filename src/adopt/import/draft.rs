@@ -11,11 +11,10 @@ use super::{ImportError, is_blank};
 const MAX_SETTINGS: usize = 1000;
 
 /// The order of the top-level keys. Others follow by name.
-const ORDER: [&str; 9] = [
+const ORDER: [&str; 8] = [
     "apiVersion",
     "name",
     "kubernetes",
-    "install",
     "ssh",
     "controlPlane",
     "workers",
@@ -52,7 +51,6 @@ impl Draft {
             "kubernetes": version.to_string(),
             "hypervisor": {"driver": "lxc"},
             "kubeconfig": {"context": true},
-            "loadBalancer": {"tuning": "fastest"},
             "network": {"egress": true},
         });
         Self::new(document, directory)

@@ -1,6 +1,6 @@
 //! One test for each way in which people set up kubeadm clusters.
 
-use regent_model::config::{Architecture, Endpoint, Install, KubeProxyMode};
+use regent_model::config::{Architecture, Endpoint, KubeProxyMode};
 use regent_testing::{assert_contains, assert_lacks};
 use serde_json::{Value, json};
 
@@ -33,10 +33,7 @@ fn any_patch_release_is_adopted() {
         let mut cluster = at(version);
         cluster.nodes[1]["status"]["nodeInfo"]["kubeletVersion"] = json!("v1.31.0");
         let spec = read(&cluster.file());
-        assert_eq!(
-            (spec.kubernetes.tag(), spec.install),
-            (version.to_owned(), Install::Host)
-        );
+        assert_eq!(spec.kubernetes.tag(), version);
         assert_eq!(cluster.ruled_out(), []);
     }
 }
@@ -203,13 +200,11 @@ fn new_nodes_avoid_the_names_of_adopted_ones() {
     let grown = cluster
         .file()
         .replace("\nworkers:\n", "\nworkers:\n  machines: [192.0.2.22]\n");
-    for text in [grown.replace("install: host", "install: container"), grown] {
-        let plan = planned(&text);
-        let names: Vec<_> = plan.nodes.iter().map(|node| node.name.as_str()).collect();
-        assert_eq!(names, ["m1", "w1", "w2"]);
-        // Its owner may join an `m2` by hand.
-        assert!(!plan.has_generated(&"m2".parse().unwrap()));
-    }
+    let plan = planned(&grown);
+    let names: Vec<_> = plan.nodes.iter().map(|node| node.name.as_str()).collect();
+    assert_eq!(names, ["m1", "w1", "w2"]);
+    // Its owner may join an `m2` by hand.
+    assert!(!plan.has_generated(&"m2".parse().unwrap()));
 }
 
 #[test]

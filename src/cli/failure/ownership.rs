@@ -9,7 +9,7 @@ impl From<OwnershipError> for Failure {
     fn from(error: OwnershipError) -> Self {
         let hints = match &error {
             OwnershipError::Container(_) => vec![
-                "run the command with sudo, or set `install: host`; a dedicated load balancer is always a container".to_owned(),
+                "run the command with sudo; once `install: host` has converted every container node, the cluster needs no root".to_owned(),
             ],
             OwnershipError::OfUser(_) => vec!["run the command without sudo".to_owned()],
             OwnershipError::OfRoot {

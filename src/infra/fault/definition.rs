@@ -116,7 +116,7 @@ pub(super) struct Revert {
     pub(super) stage: Stage,
     /// systemd units to stop.
     pub(super) units: &'static [&'static str],
-    /// nftables tables to delete. `provider/machines/node.sh` must list them too, for a node that stops meanwhile.
+    /// nftables tables to delete. Their names start with `regent-`, by which the removal of a node on a server finds them.
     pub(super) tables: &'static [&'static str],
     /// Shell lines, which run after the units and tables of all faults are gone.
     pub(super) commands: String,

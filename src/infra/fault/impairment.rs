@@ -128,11 +128,11 @@ mod tests {
             let missing = Fault::ALL.into_iter().filter(is_missing);
             missing.map(Fault::name).collect()
         };
-        let server = |adopted| Reach::Server {
+        let server = |is_host| Reach::Server {
             address: m1.address,
             endpoint: 6443,
             api: 6443,
-            adopted,
+            is_host,
         };
         let lab = Reach::of(&plan, m1);
         assert_eq!(

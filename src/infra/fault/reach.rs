@@ -24,7 +24,7 @@ pub enum Reach {
         /// The port of the API servers.
         api: u16,
         /// Whether the node is the server itself. Otherwise it is a container without its own disk and clock.
-        adopted: bool,
+        is_host: bool,
     },
 }
 
@@ -36,7 +36,7 @@ impl Reach {
                 address: node.address,
                 endpoint: plan.endpoint().port(),
                 api: plan.layout.api_port,
-                adopted: node.kind().is_host(),
+                is_host: node.kind().is_host(),
             },
             false => Self::Lab {
                 driver: plan.driver,
@@ -47,11 +47,11 @@ impl Reach {
 
     /// Whether the node is the server itself, whoever installed it.
     pub(super) fn is_host(self) -> bool {
-        matches!(self, Self::Server { adopted: true, .. })
+        matches!(self, Self::Server { is_host: true, .. })
     }
 
     pub(super) fn is_server_container(self) -> bool {
-        matches!(self, Self::Server { adopted: false, .. })
+        matches!(self, Self::Server { is_host: false, .. })
     }
 
     pub(super) fn is_lab_container(self) -> bool {

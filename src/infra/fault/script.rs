@@ -171,7 +171,7 @@ mod tests {
         address: Ipv4Addr::new(192, 0, 2, 11),
         endpoint: 8443,
         api: 6443,
-        adopted: true,
+        is_host: true,
     };
 
     /// Every script, with the revert timer shortened to one line.
@@ -218,14 +218,12 @@ mod tests {
         assert_eq!(accepted(lost, SERVER), ["iif lo accept", tcp, &others]);
     }
 
-    /// A node that stops during a fault cannot clean up its server's network, so the server's script must.
+    /// A node that stops during a fault cannot clean up its server's network, so its removal must.
     #[test]
-    fn the_server_script_knows_every_table_and_queue() {
-        let server = include_str!("../provider/machines/node.sh");
+    fn every_table_has_the_prefix_that_the_removal_of_a_node_looks_for() {
         let tables = reverts().into_iter().flat_map(|revert| revert.tables);
-        assert!(revert_all().contains("handle 7e9e:"));
-        for left in tables.chain([&"7e9e:"]) {
-            assert!(server.contains(left), "{left}");
+        for table in tables {
+            assert!(table.starts_with("regent-"), "{table}");
         }
     }
 }

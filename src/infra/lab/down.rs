@@ -198,7 +198,6 @@ mod tests {
     use crate::lab::Lab;
     use crate::lab::host::tests::{host, identity, lab};
     use crate::lab::instance::lock;
-    use crate::lab::own::record_location;
 
     /// The lab's nodes keep running elsewhere, and the registration says where.
     #[test]
@@ -226,7 +225,6 @@ mod tests {
         let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
         let record = Record::new(&paths, identity().1).unwrap();
         record.write(&paths).unwrap();
-        record_location(&paths).unwrap();
         let shared = Connect::Uri("lxc:///system".to_owned());
         let own = (record.id, record.connection);
         host.register(&paths, &shared, (&own.0, &own.1), &Events::none())
@@ -235,7 +233,6 @@ mod tests {
             [("a", "one-old"), ("b", "one")].map(|(state, cluster)| lab(scratch, state, cluster));
         for copy in [&renamed, &elsewhere] {
             std::fs::copy(paths.record(), copy.record()).unwrap();
-            std::fs::copy(paths.entered_in(), copy.entered_in()).unwrap();
         }
         let refused = Lab::down(&renamed, &Events::none());
         assert!(matches!(refused, Err(LabError::OtherLab { .. })));

@@ -5,18 +5,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent_model::file::{read_json, write_json};
 use regent_model::name::LabId;
 
 use super::host::Host;
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths};
-
-/// Records the lab's state directory, so that a copy can be recognized.
-pub(super) fn record_location(paths: &LabPaths) -> Result<(), LabError> {
-    let path = paths.entered_in();
-    write_json(&path, &paths.state()).map_err(LabError::io("writing", &path))
-}
 
 /// Refuses a copy of a lab whose nodes run elsewhere: it has the identifier by which the original's nodes are removed.
 /// A private lab's nodes are identified by their directory.
@@ -48,7 +41,7 @@ impl Record {
 
 /// Returns the directory in which the lab was last entered, if that is another one and still holds the lab.
 fn original(paths: &LabPaths, id: &LabId) -> Option<Utf8PathBuf> {
-    let state: Utf8PathBuf = read_json(&paths.entered_in()).ok()??;
+    let state = Record::last_entered_in(paths)?;
     let original = LabPaths::new(&state, paths.cluster());
     let (known, _) = Record::identity(&original).ok()??;
     let copied = known == *id && is_another(original.root(), paths.root());

@@ -59,9 +59,8 @@ impl LabPaths {
         self.root.join("lab.json")
     }
 
-    /// The state directory in which the lab was last entered (JSON); a copy names the original's. This is a separate
-    /// file because an earlier regent rejects unknown fields in the record.
-    pub fn entered_in(&self) -> Utf8PathBuf {
+    /// A part of the records before version 4: the state directory in which the lab was last entered (JSON).
+    pub(super) fn entered_in(&self) -> Utf8PathBuf {
         self.root.join("entered-in.json")
     }
 

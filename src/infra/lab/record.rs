@@ -6,13 +6,14 @@ use std::net::SocketAddrV4;
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
 use regent_clients::kubernetes::LabelsAndTaints;
-use regent_model::config::{Driver, MachineAddress};
+use regent_model::config::{Driver, Existing, MachineAddress};
 use regent_model::file;
 use regent_model::file::format::{Format, VersionField, unchanged};
 use regent_model::name::{ClusterName, LabId, NodeName};
 use regent_model::plan::{ComponentSettings, NodePlan, Plan};
 use regent_store::image::{Lock, LockError, NodeImage};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::instance::check_complete;
 use super::{LabError, LabPaths, Secrets, lock};
@@ -22,8 +23,22 @@ use crate::host::process::ProcessId;
 const FORMAT: Format = Format {
     field: VersionField::Number,
     oldest: 1,
-    migrations: &[unchanged, unchanged],
+    migrations: &[unchanged, unchanged, write_out_pod_failover],
 };
+
+/// Before version 4, a plan without `podFailover` had the timers for pods that went with its tuning.
+fn write_out_pod_failover(record: &mut Value) -> serde_json::Result<()> {
+    for pointer in ["/plan", "/operation/target", "/operation/before"] {
+        if let Some(Value::Object(plan)) = record.pointer_mut(pointer) {
+            let implied = match plan.get("tuning").and_then(Value::as_str) {
+                Some("kubeadm-docs") => "stock",
+                _ => "fast",
+            };
+            plan.entry("podFailover").or_insert(implied.into());
+        }
+    }
+    Ok(())
+}
 
 /// The version of the file's format that this regent writes.
 const VERSION: u32 = FORMAT.current();
@@ -37,6 +52,9 @@ pub struct Record {
     pub id: LabId,
     /// Its cluster.
     pub cluster: ClusterName,
+    /// The state directory in which the lab was last entered. A copy of the lab names the original's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) entered_in: Option<Utf8PathBuf>,
     /// How its nodes are reached.
     pub(super) connection: Connection,
     /// The version of regent that built the image.
@@ -200,6 +218,7 @@ impl Record {
             version: VERSION,
             id,
             cluster: paths.cluster().clone(),
+            entered_in: Some(paths.state()),
             connection,
             regent: env!("CARGO_PKG_VERSION").to_owned(),
             plan: None,
@@ -220,9 +239,15 @@ impl Record {
     /// When the record is damaged, unreadable, from a later regent or from another lab; or missing while other files of
     /// the lab exist.
     pub fn read(paths: &LabPaths) -> Result<Option<Self>, LabError> {
-        let record: Option<Self> = file::read_versioned(&paths.record(), &FORMAT)?;
-        match &record {
-            Some(record) => check_own(paths, &record.cluster)?,
+        let mut record: Option<Self> = file::read_versioned(&paths.record(), &FORMAT)?;
+        match &mut record {
+            Some(record) => {
+                check_own(paths, &record.cluster)?;
+                record.entered_in = record
+                    .entered_in
+                    .take()
+                    .or_else(|| entered_in_before_version_4(paths));
+            }
             None => check_complete(paths, None, Secrets::load(paths)?.as_ref())?,
         }
         Ok(record)
@@ -248,6 +273,13 @@ impl Record {
         Ok(Some((known.id, known.connection)))
     }
 
+    /// Reads only the state directory in which the lab was last entered, also from a record that does not open.
+    pub(super) fn last_entered_in(paths: &LabPaths) -> Option<Utf8PathBuf> {
+        let record: Option<Value> = file::read_json(&paths.record()).ok().flatten();
+        let state = record.and_then(|record| Some(record.get("enteredIn")?.as_str()?.into()));
+        state.or_else(|| entered_in_before_version_4(paths))
+    }
+
     /// Writes the record atomically.
     pub(super) fn write(&self, paths: &LabPaths) -> Result<(), LabError> {
         let path = paths.record();
@@ -255,7 +287,19 @@ impl Record {
             version: VERSION,
             ..self.clone()
         };
-        file::write_json(&path, &record).map_err(LabError::io("writing", &path))
+        file::write_json(&path, &record).map_err(LabError::io("writing", &path))?;
+        // The record now has its content, and takes precedence if this fails.
+        let _ = std::fs::remove_file(paths.entered_in());
+        Ok(())
+    }
+
+    /// What the cluster keeps where its file omits a key.
+    pub fn existing(&self) -> Existing {
+        Existing {
+            tuning: self.running().map(|plan| plan.tuning),
+            pod_failover: self.running().map(|plan| plan.pod_failover),
+            containers: self.container_servers(),
+        }
     }
 
     /// The plan of what runs: the last applied one or, before the first `up` succeeds, its target.
@@ -316,6 +360,11 @@ impl Record {
     pub fn target(&self) -> Option<&Plan> {
         self.operation.as_ref()?.target.as_ref()
     }
+}
+
+/// Before version 4, [`Record::entered_in`] was a file of its own.
+fn entered_in_before_version_4(paths: &LabPaths) -> Option<Utf8PathBuf> {
+    file::read_json(&paths.entered_in()).ok()?
 }
 
 /// Refuses a record that was copied from another lab, because it names that lab's resources.

@@ -1,5 +1,6 @@
 //! The servers in a lab's record, and the conversion of a container node to a host node.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use regent_model::name::NodeName;
@@ -54,5 +55,13 @@ impl Record {
             state: ServerState::Converting,
         });
         planned.chain(others).chain(converting).collect()
+    }
+
+    /// Returns the addresses of the servers that have container nodes.
+    pub(super) fn container_servers(&self) -> BTreeSet<Ipv4Addr> {
+        let has_container =
+            |server: &KnownServer| server.state == ServerState::Has(NodeKind::ServerContainer);
+        let servers = self.servers().into_iter().filter(has_container);
+        servers.map(|server| server.address).collect()
     }
 }

@@ -56,8 +56,8 @@ pub trait Provider: fmt::Debug + Send + Sync {
         async { Ok(()) }.boxed()
     }
 
-    /// Removes the node and its disk. Idempotent. If it `comes_back`, its image may stay.
-    fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()>;
+    /// Removes the node and its disk. Idempotent. A server keeps the node's volumes.
+    fn remove_node<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()>;
 
     /// Stops treating an adopted server as a node of this lab, without changing the server.
     fn disown(&self, node: &NodeName) {

@@ -15,8 +15,6 @@ pub struct Capabilities {
     pub existing_servers: bool,
     /// Nodes can resolve outside names and pull images.
     pub outside_network: bool,
-    /// The provider keeps its own copy of what nodes boot, so it can recreate them without the local store.
-    pub keeps_images: bool,
     /// Lifecycle events reach every process, not only the one that caused them.
     pub broadcasts_events: bool,
     /// Nodes have their own kernel, so a power cut loses writes that were not synced.
@@ -92,7 +90,6 @@ impl Capabilities {
         Self {
             existing_servers: servers,
             outside_network: servers,
-            keeps_images: servers,
             broadcasts_events: !servers,
             own_kernel,
             local_containers: !own_kernel && !servers,

@@ -22,8 +22,6 @@ pub async fn connect(
     match plan.connect {
         Connect::Machines => Ok(Arc::new(Machines::new(
             lab.place(),
-            plan.removable_pod_range()
-                .filter(|_| !plan.network.cni.is_bridge()),
             plan.layout.certificates_dir.clone(),
             events,
         ))),

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use regent_model::config::yaml;
 use regent_model::config::{
-    Architecture, FailureShare, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
+    Architecture, FailureShare, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
 };
 use regent_model::name::NodeName;
 use serde_json::json;
@@ -117,7 +117,6 @@ pub fn describe_with(
         ("apiVersion", Some(json!("regent/v1"))),
         ("name", Some(json!("servers"))),
         ("kubernetes", Some(json!(kubernetes))),
-        ("install", Some(json!(Install::Host))),
         ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
         ("controlPlane", Some(control_plane)),
         ("workers", Some(workers)),

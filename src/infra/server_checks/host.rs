@@ -2,7 +2,7 @@
 
 use regent_model::config::KubernetesVersion;
 use regent_model::fan_out::on_nodes;
-use regent_model::plan::{NodeKind, NodePlan, Plan};
+use regent_model::plan::{NodePlan, Plan};
 
 use super::look::values;
 use super::{InspectionError, run};
@@ -25,17 +25,19 @@ pub fn minimum_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
     }
 }
 
-/// Inspects the servers of those nodes that are host nodes. A server that refuses the login has no findings here,
+/// Inspects the servers of new host nodes. A server that refuses the login has no findings here,
 /// because [`obstacles`](super::obstacles()) reports it.
 pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
     let script = inspection(plan);
-    let hosts = nodes.iter().filter(|node| node.kind() == NodeKind::Host);
-    let servers = hosts.filter_map(|node| node.machine.as_ref());
-    let each = servers.map(async |server| {
+    let servers = nodes
+        .iter()
+        .filter_map(|node| Some((node.machine.as_ref()?, node.joins())));
+    let each = servers.map(async |(server, joins)| {
         let states = match run(&server.login, None, &script).await {
             Ok(facts) => Inspected {
                 facts: &facts,
                 plan,
+                joins,
             }
             .states(),
             Err(InspectionError::Refused { .. }) if super::check_login(server).await.is_err() => {
@@ -59,6 +61,8 @@ pub async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Finding> {
 struct Inspected<'a> {
     facts: &'a str,
     plan: &'a Plan,
+    /// Whether the server becomes a Kubernetes node, and not a dedicated load balancer.
+    joins: bool,
 }
 
 impl Inspected<'_> {
@@ -83,12 +87,14 @@ impl Inspected<'_> {
             ));
         }
         states.extend(self.programs());
-        states.extend(self.kubernetes());
-        states.extend(self.containerd());
-        states.extend(self.space());
-        states.extend(self.pod_network());
-        states.extend(self.ipv6_forwarding());
-        states.extend(self.security());
+        if self.joins {
+            states.extend(self.kubernetes());
+            states.extend(self.containerd());
+            states.extend(self.space());
+            states.extend(self.pod_network());
+            states.extend(self.ipv6_forwarding());
+            states.extend(self.security());
+        }
         states
     }
 
@@ -115,7 +121,8 @@ impl Inspected<'_> {
     fn programs(&self) -> Option<State> {
         let mut lacking = values(self.facts, "missing");
         // Only kubeadm 1.31 insists on it.
-        lacking.retain(|name| name != "iptables" || self.plan.kubernetes.minor < 32);
+        lacking
+            .retain(|name| name != "iptables" || (self.joins && self.plan.kubernetes.minor < 32));
         let packages: Vec<_> = lacking
             .iter()
             .map(|name| self.family().package_of(name))

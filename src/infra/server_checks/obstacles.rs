@@ -1,7 +1,7 @@
 //! Checks servers for regent's own nodes, which need less than kubeadm in some respects and more in others.
 
 use regent_model::config::{KubeProxyMode, MachineAddress, Source};
-use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 
 use super::{
     CGROUP, InspectedServers, Machine, Peer, clock, closed, disk_space, hardware, leftovers,
@@ -30,10 +30,7 @@ pub fn obstacles(servers: &InspectedServers, plan: &Plan) -> Vec<Finding> {
             reached: machine.reached || role == Some(NodeRole::Worker),
             ..machine.clone()
         };
-        let mut problems = match node.filter(|node| node.kind() == NodeKind::Host) {
-            Some(host) => platform::for_host(machine, Some(host.architecture)),
-            None => platform::for_container(machine),
-        };
+        let mut problems = platform::for_host(machine, node.map(|node| node.architecture));
         problems.extend(system(&relevant));
         if role == Some(NodeRole::ControlPlane) {
             problems.extend(hardware(machine));
@@ -43,7 +40,9 @@ pub fn obstacles(servers: &InspectedServers, plan: &Plan) -> Vec<Finding> {
         problems.extend(clock(machine));
         problems.extend(network(&relevant, &servers.machines));
         problems.extend(for_nodes(&relevant, plan.layout.api_port));
-        problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
+        if role != Some(NodeRole::LoadBalancer) {
+            problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
+        }
         problems
             .extend(for_kube_proxy(machine, plan).filter(|_| node.is_some_and(NodePlan::joins)));
         let named = problems
@@ -102,6 +101,12 @@ fn for_nodes(machine: &Machine, api_port: u16) -> Vec<State> {
             format!("free some disk space: regent's images need {IMAGES_MIB} MiB"),
         ));
     }
+    problems
+}
+
+/// The checks for the nodes' pods. `bridged` is true unless an external CNI plugin is used.
+fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
+    let mut problems = Vec::new();
     if let Some(resolver) = &machine.resolver {
         problems.push(missing(
             format!(
@@ -110,12 +115,6 @@ fn for_nodes(machine: &Machine, api_port: u16) -> Vec<State> {
             "add a name server that pods can reach to /etc/resolv.conf",
         ));
     }
-    problems
-}
-
-/// The checks for the nodes' pods. `bridged` is true unless an external CNI plugin is used.
-fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
-    let mut problems = Vec::new();
     if machine.drops && !machine.unfiltered.is_empty() {
         problems.push(missing(
             format!("a node would send the traffic bridged on {} through the firewall, whose policy drops it", machine.unfiltered.join(", ")),

@@ -4,7 +4,7 @@ use regent_model::config::Architecture;
 
 use super::Machine;
 use crate::host_checks::{State, doubtful, missing};
-use crate::os::{DEBIAN, FAMILIES, Family};
+use crate::os::{FAMILIES, Family};
 
 /// The checks for a host node. `planned` is the architecture that `cluster.yaml` gives it, if there is a file.
 pub(super) fn for_host(machine: &Machine, planned: Option<Architecture>) -> Vec<State> {
@@ -16,7 +16,7 @@ pub(super) fn for_host(machine: &Machine, planned: Option<Architecture>) -> Vec<
         )
     };
     let of_system = match Family::of(system) {
-        None => Some(unsupported(system, &FAMILIES)),
+        None => Some(unsupported(system)),
         Some(family) => (!family.is_tested).then(|| untried(system.clone())),
     };
     let of_processor = match (Architecture::from_uname(processor), planned) {
@@ -34,29 +34,8 @@ pub(super) fn for_host(machine: &Machine, planned: Option<Architecture>) -> Vec<
     of_system.into_iter().chain(of_processor).collect()
 }
 
-/// The checks for a container node, which boots an x86-64 image with the server's tools.
-pub(super) fn for_container(machine: &Machine) -> Vec<State> {
-    let (system, processor) = (&machine.system, &machine.architecture);
-    let mut problems = Vec::new();
-    match Family::of(system) {
-        Some(family) if *family == DEBIAN => {}
-        Some(_) => problems.push(missing(
-            format!("regent does not support container nodes on {system}"),
-            "set `install: host`",
-        )),
-        None => problems.push(unsupported(system, &[&DEBIAN])),
-    }
-    if Architecture::from_uname(processor) != Some(Architecture::Amd64) {
-        problems.push(missing(
-            format!("container nodes do not support the architecture {processor}"),
-            "use an x86-64 server; an arm64 server needs `install: host`",
-        ));
-    }
-    problems
-}
-
-fn unsupported(system: &str, families: &[&Family]) -> State {
-    let known: Vec<_> = families.iter().flat_map(|it| it.systems()).collect();
+fn unsupported(system: &str) -> State {
+    let known: Vec<_> = FAMILIES.iter().flat_map(|it| it.systems()).collect();
     missing(
         format!("regent does not support {system}"),
         format!("use one of {}", known.join(", ")),

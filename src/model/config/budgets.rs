@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::KubernetesVersion;
 use super::choice::{PodFailover, Tuning};
 use super::diagnostic::ValueError;
+use super::reader::Positions;
 use super::rule::{Spelling, optional_word, serde_as_text, word};
 use super::section::{Key, Section, section};
 use super::service_budgets::{ServiceBudgets, optional_count, service_budgets};
@@ -83,12 +84,11 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
 }
 
 impl Budgets {
-    /// Replaces the defaults that depend on the timers of nodes and pods, if the file names a pod failover.
-    pub fn with_pod_failover(self, pods: Option<PodFailover>) -> Self {
+    /// Returns the defaults for a cluster with these timers.
+    pub fn of_timers(tuning: Tuning, pods: PodFailover) -> Self {
         let defaults = match pods {
-            None => return self,
-            Some(PodFailover::Fast) => Self::of(Tuning::Fast),
-            Some(PodFailover::Stock) => Self::of(Tuning::KubeadmDocs),
+            PodFailover::Fast => Self::of(Tuning::Fast),
+            PodFailover::Stock => Self::of(Tuning::KubeadmDocs),
         };
         Self {
             cluster_dns_silence: defaults.cluster_dns_silence,
@@ -96,7 +96,7 @@ impl Budgets {
             pods_elsewhere: defaults.pods_elsewhere,
             node_ready: defaults.node_ready,
             node_serving: defaults.node_serving,
-            ..self
+            ..Self::of(tuning)
         }
     }
 
@@ -106,11 +106,11 @@ impl Budgets {
         informers.or(self.time_without_leader).is_some()
     }
 
-    /// Returns these budgets with `file`'s value for each key that `is_given`.
-    pub(super) fn overridden(self, file: Self, is_given: impl Fn(&str) -> bool) -> Self {
+    /// Returns these budgets with `file`'s value for each key that the file has.
+    pub(super) fn overridden(self, file: Self, at: &Positions) -> Self {
         let [mut values, given] = [self, file].map(|it| json!(it));
         for (key, value) in given.as_object().into_iter().flatten() {
-            if is_given(key) {
+            if at.of(&format!("budgets.{key}")).is_some() {
                 values[key] = value.clone();
             }
         }

@@ -74,11 +74,11 @@ words!(ApiVersion, "a version of this file's format", "regent/v1" => Self::V1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Tuning {
     /// `fast`: regent's settings, measured; see `docs/failure-model.md`.
-    #[default]
     Fast,
     /// `kubeadm-docs`: the sample of kubeadm's high availability guide, and stock Kubernetes timers.
     KubeadmDocs,
     /// `fastest`: like `fast`, with short etcd and leader election timers; see `docs/reference/tuning.md`.
+    #[default]
     Fastest,
 }
 
@@ -163,7 +163,8 @@ impl PackageSource {
 /// How regent installs a node on a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Install {
-    /// `container`: a system container that boots regent's node image.
+    /// `container`: a system container that boots regent's node image. Only earlier releases create one on a server. A
+    /// stored plan omits this value.
     #[default]
     Container,
     /// `host`: containerd and kubelet are services of the server, as in kubeadm's guide.
@@ -173,7 +174,6 @@ pub enum Install {
 words!(Install, "a way to install nodes", "container" => Self::Container, "host" => Self::Host);
 
 impl Install {
-    /// Whether this is the default.
     pub fn is_container(&self) -> bool {
         *self == Self::Container
     }

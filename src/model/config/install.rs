@@ -1,4 +1,4 @@
-//! The keys that choose between host nodes and container nodes, and that name host nodes.
+//! The keys that convert container nodes to host nodes, and that name host nodes.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,15 +10,49 @@ use super::{Architecture, ClusterSpec, Install, MachineSpec};
 use crate::name::NodeName;
 
 impl ClusterSpec {
-    /// Returns how the control-plane node or worker on this server is installed.
+    /// Returns how the node on this server is installed.
     pub(crate) fn install_of(&self, machine: &MachineSpec) -> Install {
-        machine.install.unwrap_or(self.install)
+        self.given_install(machine).unwrap_or(Install::Host)
+    }
+
+    /// The top-level key leaves load balancers out: files have it beside load balancers that are containers.
+    fn given_install(&self, machine: &MachineSpec) -> Option<Install> {
+        let is_balancer = self.load_balancer.machines.contains(machine);
+        machine.install.or(self.install.filter(|_| !is_balancer))
+    }
+
+    /// Leaves these servers their container nodes, unless the file says how they are installed.
+    pub(super) fn keep_containers(&mut self, containers: &BTreeSet<Ipv4Addr>) {
+        let kept = self
+            .own_machines()
+            .filter(|machine| self.given_install(machine).is_none());
+        let kept = &kept.map(|machine| machine.address).collect::<BTreeSet<_>>() & containers;
+        let lists = [
+            &mut self.load_balancer.machines,
+            &mut self.control_plane.machines,
+            &mut self.workers.machines,
+        ];
+        for machine in lists.into_iter().flatten() {
+            if kept.contains(&machine.address) {
+                machine.install = Some(Install::Container);
+            }
+        }
+    }
+
+    /// Returns the servers that are not adopted.
+    fn own_machines(&self) -> impl Iterator<Item = &MachineSpec> {
+        [
+            &self.load_balancer.machines,
+            &self.control_plane.machines,
+            &self.workers.machines,
+        ]
+        .into_iter()
+        .flatten()
     }
 
     /// Returns the servers whose host nodes get their names from the record or from the server.
     pub fn unnamed_hosts(&self) -> BTreeSet<Ipv4Addr> {
-        let machines = self.control_plane.machines.iter();
-        let machines = machines.chain(&self.workers.machines);
+        let machines = self.own_machines();
         let unnamed =
             machines.filter(|it| it.name.is_none() && !self.install_of(it).is_container());
         unnamed.map(|machine| machine.address).collect()
@@ -32,20 +66,19 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         let error = ValueError::new(problem).hint(hint);
         marks.extend(at.of(path).map(|span| error.at(span)));
     };
-    if !spec.on_machines() && !spec.install.is_container() && !at.is_wrong("controlPlane.count") {
+    if !spec.on_machines()
+        && spec.install == Some(Install::Host)
+        && !at.is_wrong("controlPlane.count")
+    {
         let problem = "host nodes need servers, but the file lists no machines";
         let hint = "remove this line for a lab, or list them, such as `controlPlane: {machines: [root@192.0.2.11]}`";
         refuse("install", problem.to_owned(), hint);
     }
-    let is_container = "a dedicated load balancer is always a container";
-    let is_installed = "an adopted node is already installed and named";
-    for (list, why) in [
-        ("loadBalancer.machines", is_container),
-        ("controlPlane.adopted", is_installed),
-        ("workers.adopted", is_installed),
-    ] {
+    for list in ["controlPlane.adopted", "workers.adopted"] {
         for key in ["install", "name"] {
-            let problem = format!("`{key}` does not apply here: {why}");
+            let problem = format!(
+                "`{key}` does not apply here: an adopted node is already installed and named"
+            );
             refuse(&format!("{list}.{key}"), problem, "remove it");
         }
     }
@@ -53,6 +86,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let adopted = control_plane.adopted.keys().chain(workers.adopted.keys());
     let mut names: BTreeSet<_> = adopted.collect();
     for (list, machines) in [
+        ("loadBalancer.machines", &spec.load_balancer.machines),
         ("controlPlane.machines", &control_plane.machines),
         ("workers.machines", &workers.machines),
     ] {
@@ -62,7 +96,11 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             };
             if spec.install_of(machine).is_container() && !at.is_wrong("install") {
                 let problem = format!("{address} has a `name`, but only host nodes can be named");
-                refuse(list, problem, "remove the name, or set `install: host`");
+                refuse(
+                    list,
+                    problem,
+                    "remove the name, or convert the node with `install: host` in its entry",
+                );
             } else if !names.insert(name) {
                 let problem = format!("two nodes have the name {name}");
                 refuse(list, problem, &format!("give {address} another name"));

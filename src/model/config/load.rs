@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::diagnostic::{Diagnostics, Mark, ValueError};
 use super::reader::{Positions, Reader};
 use super::section::Section;
-use super::{Budgets, ClusterSpec, Machine, rules};
+use super::{Budgets, ClusterSpec, Existing, Machine, absent_keys, rules};
 use crate::config::yaml;
 use crate::text::{NotText, decode};
 
@@ -36,8 +36,7 @@ impl Loaded {
 
     /// The budgets that the file sets, and `defaults` for the others.
     pub fn budgets_over(&self, defaults: Budgets) -> Budgets {
-        let is_given = |key: &str| self.positions.of(&format!("budgets.{key}")).is_some();
-        defaults.overridden(self.spec.budgets, is_given)
+        defaults.overridden(self.spec.budgets, &self.positions)
     }
 
     /// Creates an error at a key's position, for a problem found outside the file, such as unreadable `manifests`.
@@ -64,17 +63,24 @@ pub fn text(bytes: &[u8], file_name: &str) -> Result<String, Diagnostics> {
 /// Parses and validates `cluster.yaml`, without I/O. `file_name` appears only in messages. Fails with all errors and
 /// warnings, except that a YAML syntax error stops at the first one.
 pub fn load(text: &str, file_name: &str, machine: &Machine) -> Result<Loaded, Diagnostics> {
-    load_with(text, file_name, machine, &Overrides::new())
+    load_with(
+        text,
+        file_name,
+        machine,
+        &Overrides::new(),
+        &Existing::default(),
+    )
 }
 
-/// Like [`load`], with overrides. Errors in an override are reported at the start of the file.
+/// Like [`load`], with overrides, for a cluster that may exist. Errors in an override are reported at the start of the file.
 pub fn load_with(
     text: &str,
     file_name: &str,
     machine: &Machine,
     overrides: &Overrides,
+    existing: &Existing,
 ) -> Result<Loaded, Diagnostics> {
-    let (read, marks) = read(text, machine, overrides);
+    let (read, marks) = read(text, machine, overrides, existing);
     let diagnostics = Diagnostics::new(file_name, text, marks);
     match read {
         Some((spec, positions)) if diagnostics.errors() == 0 => {
@@ -89,6 +95,7 @@ pub(super) fn read(
     text: &str,
     machine: &Machine,
     overrides: &Overrides,
+    existing: &Existing,
 ) -> (Option<(ClusterSpec, Positions)>, Vec<Mark>) {
     if text.len() > MAX_BYTES {
         let message = format!("the file has more than {MAX_BYTES} bytes");
@@ -119,6 +126,7 @@ pub(super) fn read(
     // Invalid and absent keys keep their defaults.
     let mut spec = default_spec();
     spec.read(&mut reader, &section);
+    absent_keys::fill_in(&mut spec, &reader.positions, existing);
     let mut marks = reader.marks;
     marks.extend(rules::check(&spec, &reader.positions, machine));
     (Some((spec, reader.positions)), marks)

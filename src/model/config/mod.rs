@@ -3,6 +3,7 @@
 //! [`load`] turns the file's text into a [`ClusterSpec`], or into [`Diagnostics`] that list every error with its
 //! position, a snippet and a hint.
 
+mod absent_keys;
 mod access;
 mod addons;
 mod backup;
@@ -52,6 +53,7 @@ mod version;
 mod volumes;
 pub mod yaml;
 
+pub use absent_keys::Existing;
 pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};

@@ -75,10 +75,10 @@ section! {
         /// With `refused`, the cluster is read-only: every command that would change it fails at once. `status`,
         /// `doctor`, `probe` and `backup` still work.
         changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
-        /// How regent installs nodes on servers. With `host`, containerd and kubelet are services of the server, and the
-        /// Node has the server's host name. With `container`, each node is a system container. A machine can override
-        /// it. `regent up` converts container nodes to host nodes one at a time, but not the other way round.
-        install "install": Install = Install::default(), word(), omit "Install::is_container";
+        /// Only for a cluster with container nodes, which earlier releases created on servers. With `host`, `regent up`
+        /// converts its control-plane nodes and workers to host nodes, one at a time. Without this key, they stay as they
+        /// are, and a new server becomes a host node. `container` is refused for a server that has no container node.
+        install "install": Option<Install> = None, optional_word(), omit "Option::is_none";
         /// Where new host nodes of an adopted cluster get kubeadm, kubelet and kubectl. With `store`, regent installs
         /// binaries from its store. With `peers`, they get the repository and the package versions of an existing node.
         packages "packages": PackageSource = PackageSource::default(), word(), omit "PackageSource::is_store";
@@ -147,8 +147,7 @@ section! {
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
         /// such as `500ms`, `1.5s` or `1m30s`. They apply at once, without `regent up`. The defaults follow the running
         /// cluster's timers; those shown are for `tuning: fast` and `fastest`.
-        budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
-            from |spec| Budgets::of(spec.load_balancer.tuning).with_pod_failover(Some(spec.effective_pod_failover()));
+        budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested();
     }
 }
 
@@ -312,7 +311,8 @@ section! {
         /// How soon the API serves again after a control-plane node is lost. `fast` uses regent's measured settings for
         /// haproxy. `fastest` also shortens etcd's elections and the controllers' leases, and takes a dead API server out
         /// of the `kubernetes` Service. `kubeadm-docs` uses the example in kubeadm's high availability guide.
-        /// A change recreates no node.
+        /// Without this key, a new cluster gets `fastest` in a lab and `fast` on servers, and an existing cluster keeps what
+        /// it has. A change recreates no node.
         tuning "tuning": Tuning = Tuning::default(), word();
     }
 }

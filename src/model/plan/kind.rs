@@ -9,7 +9,7 @@ use crate::name::NodeName;
 pub enum NodeKind {
     /// A container or virtual machine in a lab, booted from the store's image.
     Lab,
-    /// A system container on an existing server, booted from the store's image.
+    /// A system container on an existing server, which an earlier release created from the store's image. regent creates none.
     ServerContainer,
     /// A server on which regent installed containerd and kubelet as ordinary services.
     Host,
@@ -44,11 +44,11 @@ impl NodeKind {
         }
     }
 
-    /// Whether regent may delete the node's disk, and create the node again.
+    /// Whether regent may delete the node's disk, and create the node again from an image.
     pub fn is_recreatable(self) -> bool {
         match self {
-            Self::Lab | Self::ServerContainer => true,
-            Self::Host | Self::Adopted => false,
+            Self::Lab => true,
+            Self::ServerContainer | Self::Host | Self::Adopted => false,
         }
     }
 
@@ -77,7 +77,7 @@ impl NodePlan {
 
     /// Whether the node gets a new version or new settings while it stays, and not by being recreated.
     pub fn changes_in_place(&self) -> bool {
-        self.in_place || self.kind().is_host()
+        self.in_place || !self.kind().is_recreatable()
     }
 
     /// Returns the short name of a host node or its twin, such as `m1`, if its own name differs. Commands accept both.
@@ -128,8 +128,14 @@ impl Plan {
             || self.nodes.iter().any(NodePlan::changes_in_place)
     }
 
-    /// Returns the nodes that are servers themselves: those that regent installed, and adopted ones.
+    /// Returns the Kubernetes nodes that are servers themselves: those that regent installed, and adopted ones.
     pub fn hosts(&self) -> impl Iterator<Item = &NodePlan> {
-        self.nodes.iter().filter(|node| node.kind().is_host())
+        let nodes = self.nodes.iter();
+        nodes.filter(|node| node.joins() && node.kind().is_host())
+    }
+
+    /// Whether regent installs any node on its server, if only a load balancer.
+    pub fn installs_hosts(&self) -> bool {
+        self.nodes.iter().any(|node| node.kind() == NodeKind::Host)
     }
 }

@@ -50,7 +50,7 @@ impl Plan {
         let timers = settings.timers.unwrap_or(self.timers());
         let mut plan = Self {
             tuning: timers.tuning,
-            pod_failover: Some(timers.pod_failover),
+            pod_failover: timers.pod_failover,
             extra_args: settings.extra_args.clone(),
             patches: settings.patches.clone(),
             custom: settings.custom.clone(),
@@ -89,7 +89,7 @@ impl Plan {
         let inputs = inputs.chain(has_volumes.then(|| json!(volumes)));
         // A node that changes in place gets new files in its turn, and keeps the old ones if it does not come up.
         let files: Vec<_> = self.custom.files_of(node).collect();
-        let has_files = node.changes_in_place() && !files.is_empty();
+        let has_files = (node.in_place || node.kind().is_host()) && !files.is_empty();
         let inputs = inputs.chain(has_files.then(|| json!(files)));
         let inputs = Value::from_iter(inputs).to_string();
         let mut digits = Sha256::of(inputs.as_bytes()).to_string();

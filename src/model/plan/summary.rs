@@ -141,7 +141,7 @@ fn options(plan: &Plan) -> Vec<(&'static str, String)> {
     let (pool, layout) = (addons.load_balancer.as_ref(), &plan.layout);
     let schedulable = plan.control_plane().any(|node| node.schedulable);
     let switches = [
-        plan.pod_failover.map(|it| ("pod failover", it.to_string())),
+        Some(("pod failover", plan.pod_failover.to_string())),
         row(source != Source::Auto, "source", &source.to_string()),
         row(plan.network.cni == PodNetwork::Flannel, "cni", "Flannel"),
         row(schedulable, "scheduling", "control-plane nodes run pods"),

@@ -92,14 +92,9 @@ impl ElectionTimeout {
 impl Plan {
     /// Returns the plan's timers.
     pub fn timers(&self) -> Timers {
-        // A stored plan may lack it. Its cluster then got the timers that go with its tuning.
-        let of_tuning = match self.tuning {
-            Tuning::Fast | Tuning::Fastest => PodFailover::Fast,
-            Tuning::KubeadmDocs => PodFailover::Stock,
-        };
         Timers {
             tuning: self.tuning,
-            pod_failover: self.pod_failover.unwrap_or(of_tuning),
+            pod_failover: self.pod_failover,
         }
     }
 
@@ -111,7 +106,7 @@ impl Plan {
 
     /// Whether nodes and pods get regent's short timers.
     pub(crate) fn has_fast_pod_failover(&self) -> bool {
-        self.timers().pod_failover == PodFailover::Fast
+        self.pod_failover == PodFailover::Fast
     }
 
     /// Returns etcd's election timeout: the user's, else one that suits the user's heartbeat, else the tuning's.
@@ -205,10 +200,10 @@ mod tests {
             spec.etcd.external.count = Some(1);
         });
         for (tuning, pod_failover, changed) in [
-            (KubeadmDocs, Some(Pods::Fast), ""),
-            (KubeadmDocs, None, "m1 w1"),
-            (Fast, Some(Pods::Stock), "m1 w1"),
-            (Fastest, None, "e1 m1"),
+            (KubeadmDocs, Pods::Fast, ""),
+            (KubeadmDocs, Pods::Stock, "m1 w1"),
+            (Fast, Pods::Stock, "m1 w1"),
+            (Fastest, Pods::Fast, "e1 m1"),
         ] {
             let mut wanted = plan.clone();
             (wanted.tuning, wanted.pod_failover) = (tuning, pod_failover);

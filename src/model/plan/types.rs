@@ -46,9 +46,8 @@ pub struct Plan {
     pub endpoint: Endpoint,
     /// The timers for the loss of a control-plane node.
     pub tuning: Tuning,
-    /// The timers for pods. A stored plan may lack them; [`timers`](Self::timers) always has them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pod_failover: Option<PodFailover>,
+    /// The timers for pods.
+    pub pod_failover: PodFailover,
     /// How joining control-plane nodes get the cluster's certificates.
     pub certificates: CertificateMode,
     /// The selected driver.

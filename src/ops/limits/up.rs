@@ -123,10 +123,9 @@ struct Lifted {
 
 impl Lifted {
     fn by(record: &Record, now: &Plan, wanted: &Plan, overrides: &Overrides) -> Self {
-        // For container nodes, the key `joining` holds the user's decision.
-        let hosts_join = joining(now, wanted).any(|node| node.kind().is_host());
+        let nodes_join = joining(now, wanted).next().is_some();
         Self {
-            skippable: overrides.skip.contains(&SkippableCheck::Peers) || !hosts_join,
+            skippable: overrides.skip.contains(&SkippableCheck::Peers) || !nodes_join,
             own_upgrade: !record.earlier.is_empty(),
             same_version: now.kubernetes == wanted.kubernetes,
         }
@@ -146,7 +145,10 @@ fn refusals(limits: &[Limit], operations: &BTreeSet<Operation>, lifted: &Lifted)
 }
 
 fn joining<'a>(now: &Plan, wanted: &'a Plan) -> impl Iterator<Item = &'a NodePlan> {
-    let nodes = wanted.nodes.iter().filter(|it| it.joins() && !it.adopted);
+    let nodes = wanted
+        .nodes
+        .iter()
+        .filter(|node| node.joins() && node.kind().is_installed_by_regent());
     nodes.filter(|node| now.node(&node.name).is_none())
 }
 
@@ -215,7 +217,7 @@ fn of_preview(preview: &Preview) -> BTreeSet<Operation> {
 #[cfg(test)]
 mod tests {
     use regent_infra::lab::fixture::recorded;
-    use regent_model::config::{BalancerNodes, ClusterSpec, Endpoint, Install, PodNetwork};
+    use regent_model::config::{BalancerNodes, ClusterSpec, Endpoint, PodNetwork};
     use regent_model::fixture::adopted_server;
 
     use super::*;
@@ -223,7 +225,7 @@ mod tests {
     fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
         adopted_server(|spec| {
             spec.network.cni = PodNetwork::None;
-            (spec.install, spec.kubernetes) = (Install::Host, "1.36.3".parse().unwrap());
+            spec.kubernetes = "1.36.3".parse().unwrap();
             change(spec);
         })
     }
@@ -288,16 +290,10 @@ mod tests {
             refusals.first().map(ToString::to_string)
         };
         let (host, skip) = (plan(with_a_worker), [SkippableCheck::Peers]);
-        let container = plan(|spec| {
-            with_a_worker(spec);
-            spec.install = Install::Container;
-        });
         let expected = Some("cannot add workers: why; how".to_owned());
         assert_eq!(refused(LimitKind::Fixed, &host, &skip), expected);
-        assert_eq!(refused(LimitKind::Fixed, &container, &[]), expected);
         assert_eq!(refused(LimitKind::Skippable, &host, &[]), expected);
         assert_eq!(refused(LimitKind::Skippable, &host, &skip), None);
-        assert_eq!(refused(LimitKind::Skippable, &container, &[]), None);
         let upgrade = plan(|spec| spec.kubernetes = "1.37.2".parse().unwrap());
         assert_eq!(refused(LimitKind::Fixed, &upgrade, &[]), None);
     }

@@ -38,7 +38,7 @@ impl Session<'_> {
             self.file.as_str(),
         );
         let loaded = loaded.map_err(ClusterFileError::Wrong)?;
-        let defaults = Budgets::of(running.tuning).with_pod_failover(running.pod_failover);
+        let defaults = Budgets::of_timers(running.tuning, running.pod_failover);
         Ok(loaded.map_or(defaults, |loaded| loaded.budgets_over(defaults)))
     }
 

@@ -49,9 +49,15 @@ impl Conversions {
             if record.as_ref().is_none_or(|it| it.plan.is_none()) {
                 return Err(ServerConflict::NotCreated(name).into());
             }
-            let is_alone = conversions.wanted.control_plane().count() == 1;
-            if node.role == NodeRole::ControlPlane && is_alone {
-                return Err(ServerConflict::OnlyControlPlane(name).into());
+            let is_alone = conversions.wanted.nodes_with(node.role).count() == 1;
+            match node.role {
+                NodeRole::ControlPlane if is_alone => {
+                    return Err(ServerConflict::OnlyControlPlane(name).into());
+                }
+                NodeRole::LoadBalancer if is_alone => {
+                    return Err(ServerConflict::OnlyLoadBalancer(name).into());
+                }
+                _ => {}
             }
         }
         Ok(conversions)
@@ -102,9 +108,10 @@ impl Conversions {
             steps.rounds.retain(|round| !round.is_empty());
             let mut joins = vec![Action::Start(new()), Action::Configure(new())];
             joins.extend(node.balances().then(|| Action::Balance(new())));
-            joins.push(match node.role {
-                NodeRole::ControlPlane => Action::JoinControlPlane(new()),
-                _ => Action::JoinWorker(new()),
+            joins.extend(match node.role {
+                NodeRole::ControlPlane => Some(Action::JoinControlPlane(new())),
+                NodeRole::Worker => Some(Action::JoinWorker(new())),
+                NodeRole::LoadBalancer | NodeRole::Etcd => None,
             });
             joins.push(Action::Settle);
             steps.rounds.extend(joins.into_iter().map(|it| vec![it]));
@@ -117,7 +124,7 @@ impl Conversions {
     pub(super) fn run(&self, up: &Up) -> Result<Outcome, CommandError> {
         let (session, paths, accepted) = (up.session, &up.paths, &up.accepted);
         self.prepare(up)?;
-        // This would bring back a container node that has begun to leave.
+        // This needs the container node, which may have begun to leave.
         if !self.is_resumed || up.backup.is_some() || accepted.renewal || !accepted.lost.is_empty()
         {
             on_own_thread(|| up.apply_plan())?;

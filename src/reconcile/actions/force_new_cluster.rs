@@ -7,10 +7,10 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use regent_clients::etcd;
 use regent_infra::node::script_file;
+use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::plan::NodeKind;
 use regent_store::image::NodeImage;
 use serde::Serialize;
 
@@ -98,8 +98,7 @@ pub async fn restore(
     if let Some(refusal) = refusal(site, backup.is_some()).await {
         return Err(ReconcileError::Refused(vec![refusal]));
     }
-    // A surviving server needs no image, whichever one it was created from.
-    replace::need(image, &site.plan, &[])?;
+    replace::need(image, &site.plan)?;
     if let Some(backup) = &backup {
         backup.claim(site)?;
     }
@@ -107,7 +106,8 @@ pub async fn restore(
     let is_foreign = |backup: &OpenedBackup| backup.about.cluster != site.plan.cluster;
     run.backup = backup;
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
-    if in_twin || (site.plan.may_be_adopted() && run.backup.is_some()) {
+    let on_servers = Capabilities::of(&site.plan).existing_servers;
+    if in_twin || (on_servers && run.backup.is_some()) {
         lab_services::ensure(site).await?;
         reconcile_until_api_answers(&run, recorded(site)?.as_ref()).await?;
         match in_twin {
@@ -224,7 +224,8 @@ pub(crate) async fn set_aside(
     {
         return Err(left_unchanged_error(node, why));
     }
-    if planned(site, node)?.kind() == NodeKind::Host {
+    let kind = planned(site, node)?.kind();
+    if kind.is_installed_by_regent() && !kind.is_recreatable() {
         set_member_aside(site, node).await?;
     } else if let Some(disk) = site.provider.set_aside(node).await? {
         site.events.note(format!(
@@ -253,7 +254,7 @@ async fn require_survivor(
     Err(left_unchanged_error(node, why))
 }
 
-/// Stops the control plane of a host node, moves its etcd data aside and resets it, so that it can join again. Nothing
+/// Stops the control plane of a node on a server, moves its etcd data aside and resets it, so that it can join again. Nothing
 /// else on the server changes.
 async fn set_member_aside(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let script = script_file!("../scripts/set-etcd-member-aside.sh").plain();

@@ -209,12 +209,7 @@ pub(crate) async fn remove(
     }
     Box::pin(backup::history::hand_over(site, node)).await?;
     load_balancer::hand_over(site, node).await?;
-    let record = site.lab.record();
-    let next = record.target().or(record.plan.as_ref());
-    let next = next.and_then(|plan| plan.node(node));
-    let is_there = |next: &NodePlan| was.as_ref().is_some_and(|was| was.address == next.address);
-    let comes_back = next.is_some_and(is_there);
-    site.provider.remove_node(node, comes_back).await?;
+    site.provider.remove_node(node).await?;
     site.lab.forget_fault(node, None)?;
     if let Some(plan) =
         was.filter(|plan| !plan.kind().is_installed_by_regent() && plan.has_member())

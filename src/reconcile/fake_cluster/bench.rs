@@ -98,6 +98,7 @@ impl Bench {
     /// A bench for the default spec after a change.
     pub(super) fn of(change: impl FnOnce(&mut ClusterSpec)) -> Self {
         let mut spec = ClusterSpec::new("bench".parse().unwrap());
+        spec.load_balancer.tuning = regent_model::config::Tuning::Fast;
         spec.network.cidr = network().parse().unwrap();
         change(&mut spec);
         let scratch = tempfile::tempdir().unwrap();

@@ -111,7 +111,7 @@ impl Provider for Memory {
         .boxed()
     }
 
-    fn remove_node<'a>(&'a self, node: &'a NodeName, _: bool) -> Answer<'a, ()> {
+    fn remove_node<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         async {
             self.set_state(node, DomainState::Off);
             self.nodes.lock().unwrap().remove(node);
@@ -124,7 +124,7 @@ impl Provider for Memory {
 
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
         async {
-            self.remove_node(node, true).await?;
+            self.remove_node(node).await?;
             Ok(None)
         }
         .boxed()

@@ -73,7 +73,10 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
         let arguments = [endpoint.as_str(), ca, socket, haproxy, keepalived];
         script += &script_file!("../scripts/observe-load-balancer.sh").with_arguments(arguments);
     }
-    if let Some(host) = plan.called_host().filter(|_| node.kind().is_host()) {
+    if let Some(host) = plan
+        .called_host()
+        .filter(|_| node.joins() && node.kind().is_host())
+    {
         script.extend([
             "echo \"place=$(timeout 2 getent ahostsv4 ",
             host,

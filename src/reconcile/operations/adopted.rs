@@ -152,24 +152,32 @@ pub(crate) async fn is_elsewhere(site: &Site, node: &NodePlan) -> Result<bool, R
     Ok(!ca.is_empty() && is_foreign(trusted_ca(&site.kubeconfig()).as_deref(), &ca))
 }
 
-/// Finishes the restore of an adopted cluster on a new node. The node inherits the settings of the control-plane Nodes
-/// that are in the backup but not in the plan. Those Nodes are deleted, so that their pods can run elsewhere.
+/// Finishes the restore of a backup on servers. A new node inherits the settings of the control-plane Nodes that are in
+/// the backup but not in the plan. Every Node that [cannot return](cannot_return) is deleted, so that its pods can run elsewhere.
 pub(crate) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::working_control_plane_node(site).await?;
     spare_proxy(site, &first).await?;
     let kubernetes = connect_api(site).await?;
     let mut gone = retry(|| kubernetes.nodes()).await?;
-    let plan = site.plan.indexed();
-    gone.retain(|node| node.control_plane && plan.named(&node.name).is_none());
-    if !gone.is_empty() {
+    gone.retain(|node| cannot_return(&site.plan, node));
+    if gone.iter().any(|node| node.control_plane) {
         node_settings::inherit(site, &first).await?;
     }
     for NodeStatus { name, .. } in &gone {
         retry(|| kubernetes.delete_node(name)).await?;
-        let note = format!("deleted the control-plane Node {name}: it is not in cluster.yaml");
+        let note = format!("deleted the Node {name}: it is not in cluster.yaml");
         site.events.note(note);
     }
     Ok(())
+}
+
+/// Whether an unplanned Node of a backup has lost its etcd member, or its server to another node. A container node loses
+/// its server to a host node.
+fn cannot_return(plan: &Plan, node: &NodeStatus) -> bool {
+    let has_its_name = |planned: &NodePlan| planned.name.as_str() == node.name;
+    let has_its_server = |planned: &NodePlan| node.address == Some(planned.address.to_string());
+    !plan.nodes.iter().any(has_its_name)
+        && (node.control_plane || plan.nodes.iter().any(has_its_server))
 }
 
 /// True if the store's kube-proxy image works in this cluster. Upstream's always does. regent's build supports only
@@ -243,6 +251,27 @@ mod tests {
                 .contains("which is in the cluster")
         );
         assert_eq!(message(&own("192.0.2.12")), None);
+    }
+
+    #[test]
+    fn a_restore_deletes_the_nodes_whose_servers_have_other_nodes_now() {
+        let plan = adopted_server(|_| {});
+        let is_deleted = |name: &str, address: &str, control_plane| {
+            let (name, address) = (name.to_owned(), Some(address.to_owned()));
+            cannot_return(
+                &plan,
+                &NodeStatus {
+                    name,
+                    address,
+                    control_plane,
+                    ..NodeStatus::default()
+                },
+            )
+        };
+        assert!(is_deleted("w1", "192.0.2.11", false));
+        assert!(is_deleted("m2", "192.0.2.12", true));
+        assert!(!is_deleted("server1", "192.0.2.11", true));
+        assert!(!is_deleted("joined-by-hand", "192.0.2.12", false));
     }
 
     /// Without a registry, `kubeadm join` depends on the image from `cluster.yaml`.

@@ -1,10 +1,9 @@
 //! Replaces a node with a new one of the same name.
 
 use regent_clients::kubernetes::API_RETRY_TIMEOUT;
-use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::{self, Reconciler};
@@ -90,7 +89,7 @@ fn check_replaceable(
     image: &NodeImage,
     nodes: &[NodeName],
 ) -> Result<bool, ReconcileError> {
-    need(image, &site.plan, &site.lab.record().earlier)?;
+    need(image, &site.plan)?;
     let mut joins = false;
     for node in nodes {
         let node = planned(site, node)?;
@@ -153,16 +152,11 @@ async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     Err(ReconcileError::refused(problem, fix))
 }
 
-/// Refuses if the image for new nodes is missing from the store. The servers of container nodes keep their own copy,
-/// which is the right one unless those nodes were created from `earlier` images.
-pub(crate) fn need(
-    image: &NodeImage,
-    plan: &Plan,
-    earlier: &[NodeImage],
-) -> Result<(), ReconcileError> {
-    let installs = plan.hosts().any(|it| it.kind().is_installed_by_regent());
-    let kept = Capabilities::of(plan).keeps_images && earlier.is_empty() && !installs;
-    if kept || image.is_in_store() {
+/// Refuses if the image for new nodes is missing from the store.
+pub(crate) fn need(image: &NodeImage, plan: &Plan) -> Result<(), ReconcileError> {
+    let is_recreatable = |node: &NodePlan| node.kind().is_recreatable();
+    let creates_nodes = plan.installs_hosts() || plan.nodes.iter().any(is_recreatable);
+    if !creates_nodes || image.is_in_store() {
         return Ok(());
     }
     let problem = "the image for a new node is missing from the store; nothing was changed";
@@ -173,10 +167,18 @@ pub(crate) fn need(
     Err(ReconcileError::refused(problem, fix))
 }
 
-/// Refuses to recreate an adopted node, or the only node of a role other than worker.
+/// Refuses to recreate an adopted node, a container node on a server, or the only node of a role other than worker.
 pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
     if !node.kind().is_installed_by_regent() {
         return Some(adopted::not_recreatable(node));
+    }
+    if node.kind() == NodeKind::ServerContainer {
+        let problem = "it is a container node, and regent no longer creates those on servers";
+        let fix = format!(
+            "replace it by a host node: write `{{address: {}, install: host}}` in cluster.yaml, and run `regent up`",
+            node.address
+        );
+        return Some(Refusal::on(&node.name, problem, fix));
     }
     if plan.nodes_with(node.role).count() > 1 {
         return None;
@@ -206,20 +208,25 @@ pub(crate) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use regent_model::config::Connect;
     use regent_model::fixture::planned;
 
     use super::*;
-    use crate::fixture::lost_image;
+    use crate::fixture::{assert_contains, lost_image};
+    use crate::plan_tests::servers::containers;
 
-    /// A cluster on servers can be restored even if the local store was cleared.
+    /// Such a cluster can be restored even if the local store was cleared.
     #[test]
-    fn servers_keep_the_image_that_the_store_has_lost() {
-        let lost = lost_image();
-        let mut plan = planned(|_| {});
-        assert!(need(&lost, &plan, &[]).is_err());
-        plan.connect = Connect::Machines;
-        assert!(need(&lost, &plan, &[]).is_ok());
-        assert!(need(&lost, &plan, std::slice::from_ref(&lost)).is_err());
+    fn container_nodes_need_no_image() {
+        assert!(need(&lost_image(), &planned(|_| {})).is_err());
+        assert!(need(&lost_image(), &containers(&["1"], &[])).is_ok());
+    }
+
+    #[test]
+    fn a_container_node_is_not_deleted_to_be_recreated() {
+        let plan = containers(&["1", "2", "3"], &["4"]);
+        for node in &plan.nodes {
+            assert_contains(&refusal(&plan, node).unwrap().remedy, "install: host");
+        }
+        assert!(plan.upgrades_in_place());
     }
 }

@@ -1,7 +1,7 @@
 //! The decisions for one new server, from a peer's facts to the gaps.
 
 use regent_clients::kubernetes::{LabelsAndTaints, Workloads, volume_needs};
-use regent_model::config::{Install, MachineSpec};
+use regent_model::config::MachineSpec;
 use regent_model::fixture::planned;
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn plan() -> Plan {
         let own = &mut spec.control_plane;
         own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
         (own.count, own.machines) = (2, vec![new]);
-        (spec.workers.count, spec.install) = (0, Install::Host);
+        spec.workers.count = 0;
     })
 }
 
@@ -224,7 +224,7 @@ fn a_node_in_a_cloud_needs_its_own_provider_id() {
         case.cluster.nodes = vec![
             json!({ "metadata": { "name": "server1" }, "spec": { "providerID": "aws:///a/i-1" } }),
         ];
-        let (replica, in_container) = (case.replica(), described(&container_gaps(&case.cluster)));
+        let replica = case.replica();
         assert_eq!(kubelet_flags(&replica), expected);
         let gaps = described(&replica.gaps);
         assert_eq!(
@@ -232,7 +232,6 @@ fn a_node_in_a_cloud_needs_its_own_provider_id() {
             is_refused,
             "{gaps}"
         );
-        assert!(in_container.starts_with("refused") && in_container.contains("install: host"));
     }
 }
 

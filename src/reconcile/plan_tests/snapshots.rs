@@ -224,6 +224,9 @@ fn kubelet_flags_override_an_adopted_cluster_configuration() {
     };
     assert_eq!(rendered(&servers), [false; 3]);
     servers.network.cni = PodNetwork::None;
+    // A host node uses its server's resolver.
+    assert_eq!(rendered(&servers), [false, true, true]);
+    servers.install = Some(regent_model::config::Install::Container);
     assert_eq!(rendered(&servers), [true; 3]);
 }
 

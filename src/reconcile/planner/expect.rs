@@ -156,8 +156,12 @@ impl ObservedState {
                 .api_mut()
                 .nodes
                 .retain(|known| known.name != node.as_str()),
-            // A host node stays installed.
-            Action::SetAside(node) if wanted.hosts().any(|host| host.name == *node) => {
+            // A node on a server stays installed.
+            Action::SetAside(node)
+                if wanted
+                    .node(node)
+                    .is_some_and(|node| !node.kind().is_recreatable()) =>
+            {
                 self.apply(wanted, &Action::Reset(node.clone()));
             }
             Action::Remove(node) | Action::Release(node) | Action::SetAside(node) => {

@@ -52,7 +52,7 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
     };
     // The volumes of a host node that is not Ready are stranded already. One that is replaced comes back to them.
     let is_stranded = |node| scope.drained.contains(node) && wanted.node(node).is_none();
-    let nodes = nodes.filter(|(node, disk)| **disk == Disk::Deleted || is_stranded(*node));
+    let nodes = nodes.filter(|(node, disk)| **disk != Disk::Kept || is_stranded(*node));
     let found =
         nodes.map(|(node, disk)| on_node(&check, node, *disk, inventory.local_data(node.as_str())));
     let mut obstacles: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
@@ -79,9 +79,8 @@ pub(crate) async fn guard_disk(
     let comes_back = next.is_some_and(|plan| plan.node(node).is_some());
     let disk = match record.node(node) {
         Some(node) if !node.joins() || (node.kind().is_host() && comes_back) => return Ok(()),
-        Some(node) if !node.kind().is_recreatable() => Disk::Kept,
-        None if site.lab.place().kind(node).is_host() => Disk::Kept,
-        _ => Disk::Deleted,
+        Some(node) => Disk::of(node.kind()),
+        None => Disk::of(site.lab.place().kind(node)),
     };
     let places = retry(|| kubernetes.local_data(node, &site.templates)).await?;
     let check = Check {
@@ -211,6 +210,9 @@ fn obstacle(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Ob
     };
     let problem = match (disk, verified) {
         (Disk::Kept, _) => format!("the node would leave the cluster with {what}"),
+        (Disk::Moved, _) => format!(
+            "pods would lose {what}: the container's files stay on its server, but no other node gets them"
+        ),
         (Disk::Deleted, true) => format!("deleting its disk would destroy {what}"),
         (Disk::Deleted, false) => {
             format!("its disk cannot be inspected, and deleting it may destroy {what}")

@@ -23,9 +23,8 @@ pub(super) async fn check(
 ) -> Report {
     let mut report = Report::default();
     let mut created = scope.created();
-    created.retain(|node| node.joins() && node.kind().is_on_server());
-    let (Some(kubernetes), false, true) = (kubernetes, created.is_empty(), site.is_adopted())
-    else {
+    created.retain(|node| peers::applies(site, node));
+    let (Some(kubernetes), false) = (kubernetes, created.is_empty()) else {
         return report;
     };
     let read = retry_within(API_RETRY, || async {
@@ -46,10 +45,7 @@ pub(super) async fn check(
         }
     };
     let compared = created.iter().map(async |node| {
-        let gaps = match peers::applies(site, node) {
-            true => compare(site, scope.wanted, node, (&cluster, &workloads, &nodes)).await,
-            false => Ok(peers::container_gaps(&cluster)),
-        };
+        let gaps = compare(site, scope.wanted, node, (&cluster, &workloads, &nodes)).await;
         (&node.name, gaps)
     });
     let compared: Vec<_> = compared.collect();

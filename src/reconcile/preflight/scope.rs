@@ -8,7 +8,7 @@ use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
 use regent_model::config::KubernetesVersion;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, Plan};
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use crate::lookup::Domains;
 use crate::operations::{reconfiguration, recreation, upgrade};
@@ -83,6 +83,18 @@ pub(super) enum Disk {
     Deleted,
     /// It stays: the node is a host node or an adopted one.
     Kept,
+    /// It is a container's, whose files stay on its server where no pod finds them.
+    Moved,
+}
+
+impl Disk {
+    pub(super) fn of(kind: NodeKind) -> Self {
+        match kind {
+            NodeKind::Lab => Self::Deleted,
+            NodeKind::ServerContainer => Self::Moved,
+            NodeKind::Host | NodeKind::Adopted => Self::Kept,
+        }
+    }
 }
 
 impl<'a> Scope<'a> {
@@ -118,8 +130,8 @@ impl<'a> Scope<'a> {
         let leaving = removed.chain(&recreated).filter(|name| exists(name));
         let leaving = leaving.filter_map(|name| match existing.get(name.as_str()) {
             Some(node) if !node.joins() => None,
-            Some(node) if !node.kind().is_recreatable() => Some((name.clone(), Disk::Kept)),
-            _ => Some((name.clone(), Disk::Deleted)),
+            Some(node) => Some((name.clone(), Disk::of(node.kind()))),
+            None => Some((name.clone(), Disk::Deleted)),
         });
         let leaving: BTreeMap<_, _> = leaving.collect();
         let ready: BTreeSet<_> = nodes

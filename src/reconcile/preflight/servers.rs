@@ -6,12 +6,12 @@ use regent_infra::site::{Site, SkippableCheck};
 use regent_model::config::Endpoint;
 use regent_model::event::chain;
 use regent_model::fan_out::on_nodes;
-use regent_model::plan::{NodeKind, NodePlan};
+use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use super::scope::Scope;
 use super::{Concern, Obstacle};
 use crate::actions::endpoint_reachability;
-use crate::lookup::try_script;
+use crate::lookup::{Domains, try_script};
 use crate::{ReconcileError, Refusal};
 
 /// The space for a version's binaries and images, in MiB. It is also the reserve next to a copy of etcd's data.
@@ -51,6 +51,28 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) 
     let obstacle = |it: Refusal| Obstacle::new(CONCERN, it.node.as_ref(), it.problem, &it.remedy);
     let refusals = refusals.into_iter().chain(namesakes);
     refusals.map(obstacle).collect()
+}
+
+/// Refuses a plan with a container node that its server does not have, as after an interrupted conversion.
+pub(super) fn missing_containers(wanted: &Plan, domains: &Domains) -> Vec<Obstacle> {
+    let is_missing = |node: &&NodePlan| {
+        node.kind() == NodeKind::ServerContainer && !domains.contains_key(&node.name)
+    };
+    let obstacle = |node: &NodePlan| {
+        let problem =
+            "its container is gone, and regent no longer creates container nodes on servers";
+        let fix = format!(
+            "if it is being converted, finish that with `regent up`; otherwise remove {} from cluster.yaml and run `regent up`, then add it again as a host node",
+            node.address
+        );
+        Obstacle::new(CONCERN, Some(&node.name), problem.to_owned(), &fix)
+    };
+    wanted
+        .nodes
+        .iter()
+        .filter(is_missing)
+        .map(obstacle)
+        .collect()
 }
 
 /// Every node's kubeconfigs change with the endpoint, and its kubelet and kube-proxy must then connect directly.
@@ -115,6 +137,19 @@ mod tests {
     use regent_model::fixture::planned;
 
     use super::*;
+
+    #[test]
+    fn a_container_that_is_gone_is_not_created_again() {
+        let plan = crate::plan_tests::servers::containers(&["1"], &["2"]);
+        let domains = [(
+            "m1".parse().unwrap(),
+            regent_infra::provider::DomainState::Off,
+        )];
+        let obstacles = missing_containers(&plan, &domains.into());
+        let nodes = obstacles.into_iter().map(|obstacle| obstacle.refusal.node);
+        assert_eq!(Vec::from_iter(nodes), [Some("w1".parse().unwrap())]);
+        assert_eq!(missing_containers(&planned(|_| {}), &Domains::new()), []);
+    }
 
     #[test]
     fn only_a_single_member_needs_space_for_its_data() {

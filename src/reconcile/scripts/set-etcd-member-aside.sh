@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stops a host node's control plane, and keeps etcd's data and kubeadm's files where nothing starts from them. Prints that
+# Stops the node's control plane, and keeps etcd's data and kubeadm's files where nothing starts from them. Prints that
 # directory. Takes no arguments. Needs keep-data-before-restore.sh.
 set -eu
 systemctl stop kubelet

@@ -99,7 +99,7 @@ impl<'a> Clients<'a> {
     /// Gives the image to the nodes that do not boot with it.
     pub(crate) async fn import_image(&self) -> Result<(), ClientsError> {
         let nodes = self.site.plan.nodes.iter();
-        for node in nodes.filter(|node| !node.kind().has_regent_image()) {
+        for node in nodes.filter(|node| node.joins() && !node.kind().has_regent_image()) {
             let given = reconcile::import_own_image(self.site, &node.name, IMAGE).await;
             given.map_err(Box::new)?;
         }

@@ -203,7 +203,13 @@ fn the_built_in_matrix_is_valid() {
 #[test]
 fn the_built_in_twins_are_valid() {
     let load = |overrides: &Overrides| {
-        let loaded = config::load_with(config::TEMPLATE, "c.yaml", &Machine::default(), overrides);
+        let loaded = config::load_with(
+            config::TEMPLATE,
+            "c.yaml",
+            &Machine::default(),
+            overrides,
+            &Default::default(),
+        );
         loaded.unwrap_or_else(|wrong| panic!("{wrong}")).spec
     };
     let (own, twins) = (load(&Overrides::new()), matrix(TWINS).unwrap());

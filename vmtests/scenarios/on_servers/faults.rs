@@ -7,19 +7,6 @@ use crate::harness::servers::{SECOND, Servers};
 /// The start of a shell command for a fault that reverts itself after 30 s.
 const BRIEFLY: &str = "REGENT_FAULT_LIMIT=30 regent";
 
-pub fn a_pause_ends_by_itself(servers: &Servers) -> Result {
-    let state = || servers.shell("regent status | grep '^m2 '");
-    servers.shell(&servers.confirmed(&format!("{BRIEFLY} node pause m2"))?)?;
-    contains(state()?, "paused")?;
-    eventually_within(SETTLED, || contains(state()?, "running"))?;
-    // The fault stays in the record until a command clears it.
-    servers.run("node start m2").map(drop)
-}
-
-pub fn faults_in_a_container_node_end_by_themselves(servers: &Servers) -> Result {
-    faults_inside_end_by_themselves(servers, "m2")
-}
-
 /// Faults inside a control-plane node keep SSH access open.
 pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result {
     // Counts regent's nftables tables, stopped processes and kubelets.
@@ -47,30 +34,6 @@ pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result 
     equal(servers.ssh(node, COUNTS)?, "4\n1\n0\n")?;
     eventually_within(SETTLED, || equal(servers.ssh(node, COUNTS)?, "0\n0\n1\n"))?;
     servers.run(&format!("node heal {node}")).map(drop)
-}
-
-/// After `systemctl reboot` and after `node reset`, the node has a new boot on the same running kernel.
-pub fn a_container_node_reboots_without_its_server(servers: &Servers) -> Result {
-    let boot = || {
-        servers.ssh(
-            "m2",
-            "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat",
-        )
-    };
-    for line in [
-        "ssh m2 systemctl reboot",
-        &servers.confirmed("node reset m2")?,
-    ] {
-        let before = boot()?;
-        // The SSH connection to a rebooting node may drop before the command returns.
-        let output = printed(&servers.output(line)?);
-        // systemd alone gives the node's services 90 s to stop.
-        eventually_within(2 * SETTLED, || {
-            expect(boot()? != before, format_args!("a new boot after {output}"))
-        })?;
-        equal(boot()?.lines().next(), before.lines().next())?;
-    }
-    servers.run("up").map(drop)
 }
 
 /// Starts a verification whose fault reverts itself, and kills it once `is_injected` succeeds on the given server.

@@ -74,8 +74,8 @@ pub fn three_servers_belong_to_a_company(workspace: &Workspace) -> Result<Server
             servers.rename_the_cluster()?;
             let archive = Images::new(servers.directory())?.write("example.org/own:1", "1", 0)?;
             servers.edit(
-                "install: host\n",
-                &format!("install: host\nimages: [{archive}]\n"),
+                "\ncontrolPlane:",
+                &format!("\nimages: [{archive}]\ncontrolPlane:"),
             )
         })
 }
@@ -235,9 +235,7 @@ pub fn a_named_endpoint_follows_dns(servers: &Servers) -> Result {
     let nodes = format!("controlPlane: {{machines: [{FIRST}]}}\nworkers: {{machines: [{THIRD}]}}");
     describe(
         servers,
-        &format!(
-            "install: host\n{nodes}\nloadBalancer: {{external: {old}, name: {ENDPOINT_NAME}}}\n"
-        ),
+        &format!("{nodes}\nloadBalancer: {{external: {old}, name: {ENDPOINT_NAME}}}\n"),
     )?;
     servers.edit("network: {", "network: {cni: flannel, ")?;
     change("replace", old)?;
@@ -280,7 +278,7 @@ fn failpoints() -> Vec<String> {
 
 pub fn one_server_is_described(workspace: &Workspace) -> Result<Servers> {
     let keys = format!(
-        "install: host\nworkers: {{count: 0}}\ncontrolPlane: {{endpoint: none, schedulable: true, machines: [{FIRST}]}}\n"
+        "workers: {{count: 0}}\ncontrolPlane: {{endpoint: none, schedulable: true, machines: [{FIRST}]}}\n"
     );
     Servers::start(workspace, &[&DEBIAN])?.set_up(|servers| describe(servers, &keys))
 }

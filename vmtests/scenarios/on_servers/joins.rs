@@ -26,7 +26,7 @@ const IN_A_CONTAINER: &str = "--ignore-preflight-errors NumCPU,Mem,SystemVerific
 
 pub fn plain_kubeadm_joins_a_master_after_one_up(servers: &Servers) -> Result {
     let masters = masters(&[FIRST, SECOND]);
-    describe(servers, &format!("install: host\n{masters}"))?;
+    describe(servers, &masters)?;
     servers.edit("network: {", "network: {cni: flannel, ")?;
     servers.run("up")?;
     servers.as_admin(1, AS_RELEASED)?;

@@ -16,7 +16,7 @@ const GOOD_FLAG: &str = "event-ttl: 2h";
 pub fn two_servers_become_host_nodes(workspace: &Workspace) -> Result<Servers> {
     Servers::start(workspace, &[&DEBIAN; 2])?.with_registry(&[OLDER_VERSION, VERSION])?.set_up(|servers| {
         let nodes = format!("controlPlane: {{machines: [{FIRST}], endpoint: none}}\nworkers: {{machines: [{SECOND}]}}");
-        describe(servers, &format!("kubernetes: {OLDER_VERSION}\ninstall: host\n{nodes}\n"))?;
+        describe(servers, &format!("kubernetes: {OLDER_VERSION}\n{nodes}\n"))?;
         servers.run("up")?;
     servers.deploy(&format!(
         "apiVersion: apps/v1

@@ -1,6 +1,6 @@
 //! An existing cluster behind a jump host, whose owner has customised the logins.
 
-use super::{add_two_more, adopt, down_needs_the_name, reach_services, remove_the_first};
+use super::{add_two_more, adopt, down_needs_the_name, remove_the_first};
 use crate::harness::prelude::*;
 use crate::harness::rack::systems::WITH_SHELLS;
 use crate::harness::servers::{FIRST, Servers, THIRD, VERSION};
@@ -83,15 +83,4 @@ pub fn the_first_server_becomes_a_new_node(servers: &Servers) -> Result {
 
 pub fn kubeadm_creates_a_cluster(workspace: &Workspace) -> Result<Servers> {
     Servers::for_kubeadm(workspace, &[VERSION], 1, 3)?.set_up(|servers| servers.init(&[]))
-}
-
-/// A file from an earlier `adopt` has no key `install`.
-pub fn an_older_file_gets_container_nodes(servers: &Servers) -> Result {
-    adopt(servers, FIRST)?;
-    servers.edit("install: host\n", "")?;
-    add_two_more(servers)?;
-    servers.run("up")?;
-    servers.is_unchanged()?;
-    servers.has_nodes("m1 m2 server1")?;
-    reach_services(servers, &["m1", "m2"])
 }

@@ -74,7 +74,7 @@ pub fn what_a_new_server_lacks_is_named(servers: &Servers) -> Result {
 }
 
 pub fn a_worker_gets_its_peers_packages_and_settings(servers: &Servers) -> Result {
-    servers.edit("\ninstall: host\n", "\ninstall: host\npackages: peers\n")?;
+    servers.append("packages: peers")?;
     let (has_succeeded, output) = regent(servers, "up --skip-check peers")?;
     expect(has_succeeded, output)?;
     call(servers, WORKER, "is_a_worker")

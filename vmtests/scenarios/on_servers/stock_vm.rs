@@ -26,7 +26,6 @@ pub fn a_stock_vm_becomes_a_worker(servers: &Servers) -> Result {
         "init --force --ssh {FIRST} --workers {THIRD} --endpoint {ENDPOINT}"
     ))?;
     servers.rename_the_cluster()?;
-    contains(servers.text()?, "\ninstall: host\n")?;
     servers.run_for_hours("up")?;
     contains(
         servers.get("node server3", ".status.nodeInfo.kernelVersion")?,

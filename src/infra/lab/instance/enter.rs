@@ -14,7 +14,7 @@ use super::{Lab, lock_or_borrow, private_directory, unlock};
 use crate::lab::holder::{self, Holder};
 use crate::lab::host::Host;
 use crate::lab::lock::Lock;
-use crate::lab::own::{record_location, refuse_foreign};
+use crate::lab::own::refuse_foreign;
 use crate::lab::place::log_in;
 use crate::lab::record::{Connection, Record};
 use crate::lab::remote::{self, Route};
@@ -89,8 +89,8 @@ impl Lab {
             record.faults = now.faults;
         }
         record.begin_operation(plan);
+        record.entered_in = Some(paths.state());
         record.write(paths)?;
-        record_location(paths)?;
         super::stop::unmark(paths)?;
         drop(written);
         let secrets = Secrets::ensure(paths, plan.nodes.iter().map(|node| &node.name))?;

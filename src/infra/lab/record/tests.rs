@@ -99,6 +99,46 @@ fn a_record_that_was_copied_is_another_lab_s() {
     }
 }
 
+/// The record of a released cluster on servers.
+const VERSION_3: &str = include_str!("../../../../tests/fixtures/released/servers/lab.json");
+
+#[test]
+fn every_plan_of_an_older_record_gets_the_pod_failover_that_it_ran_with() {
+    use regent_model::config::PodFailover::{Fast, Stock};
+    let mut old: Value = VERSION_3.parse().unwrap();
+    let [mut target, mut before] = [(); 2].map(|()| old["plan"].clone());
+    target["podFailover"] = "stock".into();
+    before["tuning"] = "kubeadm-docs".into();
+    old["operation"] = serde_json::json!(operation(&regent_model::fixture::planned(|_| {}), None));
+    (old["operation"]["target"], old["operation"]["before"]) = (target, before);
+    let record: Record = FORMAT.parse(old.to_string().as_bytes()).unwrap();
+    let plans = [record.plan.as_ref(), record.target(), record.before()];
+    assert_eq!(
+        plans.map(|plan| plan.unwrap().pod_failover),
+        [Fast, Stock, Stock]
+    );
+}
+
+#[test]
+fn a_copy_of_an_older_lab_is_recognised_before_and_after_its_record_is_rewritten() {
+    let scratch = regent_testing::TempDir::new();
+    let cluster = "released-servers".parse().unwrap();
+    let [original, copy] = ["a", "b"].map(|state| LabPaths::new(&scratch.join(state), &cluster));
+    for paths in [&original, &copy] {
+        regent_testing::write_file(paths.record(), VERSION_3);
+        file::write_json(&paths.root().join("entered-in.json"), &original.state()).unwrap();
+    }
+    for _ in ["version 3", "rewritten"] {
+        for (paths, is_copy) in [(&original, false), (&copy, true)] {
+            let record = Record::read(paths).unwrap().unwrap();
+            let refused = matches!(record.refuse_copy(paths), Err(LabError::Copy { .. }));
+            assert_eq!(refused, is_copy, "{}", paths.root());
+            record.write(paths).unwrap();
+            assert!(!paths.root().join("entered-in.json").exists());
+        }
+    }
+}
+
 /// A user debugs a failed scale-up on the node that was being added.
 #[test]
 fn a_node_that_was_being_added_is_known() {

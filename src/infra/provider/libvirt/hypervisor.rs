@@ -122,7 +122,7 @@ impl Provider for Hypervisor {
         .boxed()
     }
 
-    fn remove_node<'a>(&'a self, node: &'a NodeName, _: bool) -> Answer<'a, ()> {
+    fn remove_node<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         self.on_node(node, Inner::remove)
     }
 

@@ -1,36 +1,19 @@
-//! Injects faults into regent's containers on servers. `outage` does so for host nodes.
+//! Decides which faults a node on a server gets from outside. `outage` injects them.
 
 use std::time::Instant;
 
 use regent_model::name::NodeName;
 
 use super::nodes::Inner;
-use super::{DomainState, Fault, Machine, ProviderError, Result, Strength, outage};
-use crate::provider::limit;
+use super::{Fault, Machine, ProviderError, Result, Strength, outage};
 
-const OPERATION: &str = "injecting a fault into its node";
-
-/// How fully a fault is supported on regent's own container, or on a host node.
+/// How fully a fault is supported on a host node, or else on a container node.
 pub(super) fn strength(fault: Fault, on_host: bool) -> Strength {
-    match fault {
-        _ if on_host => outage::strength(fault),
-        Fault::PowerCut => Strength::Weaker(
-            "the server is unreachable but keeps running, so its page cache survives and unsynced data is not lost",
+    match on_host {
+        true => outage::strength(fault),
+        false => Strength::Missing(
+            "it is a container node; convert it to a host node with `install: host` and `regent up`",
         ),
-        Fault::Kill => Strength::Weaker(
-            "the node's processes are killed and its peers get FIN or RST; the server and its page cache survive",
-        ),
-        Fault::Pause => Strength::Weaker(
-            "the node's processes are frozen, but the server's kernel still accepts connections for them",
-        ),
-        Fault::LinkDown => Strength::Weaker("the server still accepts regent's SSH connection"),
-        Fault::Reset => {
-            Strength::Weaker("only the node reboots; the server and its page cache survive")
-        }
-        Fault::Stop => Strength::Full,
-        Fault::SlowDisk => {
-            Strength::Missing("the node shares its server's disk with other workloads")
-        }
     }
 }
 
@@ -41,38 +24,14 @@ impl Inner {
         node: &NodeName,
         fault: Fault,
     ) -> Result<Instant> {
-        let missing = |why| ProviderError::unsupported(node, fault, why);
         if let Strength::Missing(why) = strength(fault, machine.kind.is_host()) {
-            return Err(missing(why));
+            return Err(ProviderError::unsupported(node, fault, why));
         }
         let state = self.state(machine, node)?;
         if !state.allows(fault) {
             return Err(ProviderError::in_state(fault.verb(), node, state));
         }
-        if machine.kind.is_host() {
-            return self.inject_into_host(machine, node, fault);
-        }
-        let limit = limit();
-        let (function, change) = match fault {
-            Fault::PowerCut => ("cut", Some(("stopped", DomainState::Off))),
-            Fault::Kill => ("end", Some(("stopped", DomainState::Off))),
-            Fault::Stop => ("stop", Some(("shutdown", DomainState::Off))),
-            Fault::Pause => ("freeze FROZEN 1", Some(("suspended", DomainState::Paused))),
-            Fault::LinkDown => ("silence", None),
-            Fault::Reset => ("reset", None),
-            Fault::SlowDisk => return Err(missing("it is not supported on servers")),
-        };
-        let before = Instant::now();
-        if fault == Fault::Stop {
-            // A shutdown takes as long as the node's services need to stop.
-            machine.call_long(OPERATION, &["fault", &limit, function])?;
-        } else {
-            machine.call(OPERATION, &format!("fault {limit} {function}"))?;
-        }
-        if let Some((change, state)) = change {
-            self.tell(node, change, state);
-        }
-        Ok(before)
+        self.inject_into_host(machine, node, fault)
     }
 }
 
@@ -91,7 +50,6 @@ mod tests {
             done(true),
             [Fault::PowerCut, Fault::Kill, Fault::LinkDown, Fault::Reset]
         );
-        assert!(!done(false).contains(&Fault::SlowDisk));
-        assert_eq!(done(false).len(), Fault::ALL.len() - 1);
+        assert_eq!(done(false), []);
     }
 }

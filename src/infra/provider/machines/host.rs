@@ -1,5 +1,5 @@
-//! Host nodes: containerd and the kubelet as ordinary services of a server. The scripts in `host/` do the work, and keep a
-//! record of it on the server. Everything here blocks.
+//! Host nodes: containerd and the kubelet, or only a load balancer, as ordinary services of a server. The scripts in
+//! `host/` do the work, and keep a record of it on the server. Everything here blocks.
 
 mod installation;
 #[cfg(test)]
@@ -7,8 +7,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
-use std::process::ChildStdin;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -21,8 +19,8 @@ use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 use regent_store::{self as store, image::HostPart};
 
-use super::image_bundle::ImageBundle;
-use super::machine::with_arguments;
+use super::image_bundle::{ImageBundle, TRANSFER};
+use super::machine::SetAside;
 use super::nodes::Inner;
 use super::pack::pack;
 use super::{DomainState, Machine, ProviderError, Result};
@@ -38,6 +36,7 @@ pub(super) const SCRIPT: &str = concat!(
     include_str!("host/containerd.sh"),
     include_str!("host/network.sh"),
     include_str!("host/install.sh"),
+    include_str!("kept-files.sh"),
     include_str!("host/uninstall.sh"),
     include_str!("host/inspect.sh"),
     "\n\"$@\"\n",
@@ -75,7 +74,7 @@ const TOOLS_ROOT: &str = "/opt/regent";
 /// A compressed part of the store.
 struct Packed {
     part: HostPart,
-    /// Its name on the server. The suffix tells `node.sh` not to unpack it.
+    /// Its name on the server.
     name: String,
     path: Utf8PathBuf,
 }
@@ -117,7 +116,12 @@ fn tools_step(parts: &[Packed]) -> Step<'_> {
 }
 
 /// Returns the steps that install the parts, in order.
-fn steps(parts: &[Packed], defers_images: bool) -> Vec<Step<'_>> {
+fn steps<'a>(node: &NodePlan, parts: &'a [Packed], defers_images: bool) -> Vec<Step<'a>> {
+    let finish = ("finish", "finishing the installation", Vec::new());
+    if !node.joins() {
+        let network = ("network", "recording the network", Vec::new());
+        return vec![tools_step(parts), network, finish];
+    }
     let named = |wanted: &[HostPart]| -> Vec<&str> {
         let parts = parts.iter().filter(|packed| wanted.contains(&packed.part));
         parts.map(|packed| packed.name.as_str()).collect()
@@ -146,31 +150,20 @@ fn steps(parts: &[Packed], defers_images: bool) -> Vec<Step<'_>> {
             named(&[HostPart::Containerd]),
         ),
         (import, "importing images", images),
-        ("finish", "finishing the installation", Vec::new()),
+        finish,
     ]
 }
 
 impl Machine {
-    /// Calls a function of the script that may take long, and returns its output.
-    fn run_host(
-        &self,
-        doing: &'static str,
-        function: &[&str],
-        input: impl FnOnce(ChildStdin) -> io::Result<()>,
-    ) -> Result<String> {
-        let script = with_arguments(SCRIPT, &quoted(function));
-        self.run(doing, &script, input)
-    }
-
     fn run_step(&self, (name, doing, arguments): Step<'_>) -> Result<()> {
         let function: Vec<_> = ["step", name].into_iter().chain(arguments).collect();
-        self.run_host(doing, &function, |_| Ok(())).map(drop)
+        self.call_long(SCRIPT, doing, &function).map(drop)
     }
 
     /// Records files before they are written.
     pub(super) fn record_files(&self, paths: &[Utf8PathBuf]) -> Result<()> {
         let claim = format!("claim {}", quoted(paths));
-        self.call_in(SCRIPT, "recording files", &claim).map(drop)
+        self.call(SCRIPT, "recording files", &claim).map(drop)
     }
 
     /// Removes the lab's host node, unless the server has joined another cluster than that of `kubeconfig` since. Without
@@ -186,7 +179,7 @@ impl Machine {
             return Ok(());
         }
         let ca = |function: &str| -> Result<Option<String>> {
-            let pem = self.call_in(SCRIPT, "reading the node's CA", function)?;
+            let pem = self.call(SCRIPT, "reading the node's CA", function)?;
             Ok(certificate::fingerprint(pem.as_bytes()))
         };
         let joined = ca("print_cluster_ca")?;
@@ -200,15 +193,7 @@ impl Machine {
             ));
             return Ok(());
         }
-        let mode = match set_aside {
-            SetAside::Keep => "keep-set-aside",
-            SetAside::Remove => "",
-        };
-        let remarks = self.run_host("removing the node", &["uninstall", mode], |_| Ok(()))?;
-        for remark in remarks.lines() {
-            events.warn(format!("{node}: {remark}"));
-        }
-        Ok(())
+        self.call_removal((SCRIPT, "uninstall"), node, set_aside, events)
     }
 }
 
@@ -218,13 +203,6 @@ fn why_foreign(joined: Option<&str>, own: Option<&str>) -> Option<&'static str> 
         (joined, Some(own)) => (joined != own).then_some("has joined another cluster"),
         (_, None) => Some("is in a cluster that regent has no kubeconfig or record of"),
     }
-}
-
-/// Whether a removal keeps the copies of etcd's data that regent has set aside on the server.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum SetAside {
-    Keep,
-    Remove,
 }
 
 impl Inner {
@@ -254,7 +232,7 @@ impl Inner {
         input.push(("host.sh", SCRIPT.to_owned()));
         input.push(("settings", installation.variables.clone()));
         let begin = ["begin", machine.owner.as_str()];
-        machine.run_host("claiming the server", &begin, |stdin| {
+        machine.send(SCRIPT, "claiming the server", &begin, |stdin| {
             pack(stdin, &input, files)
         })?;
         done("begin");
@@ -269,7 +247,7 @@ impl Inner {
         expected.retain(|part, _| is_needed(*part));
         let names = parts.iter().map(|packed| packed.name.as_str());
         let claim = format!("claim {} {}", machine.owner, quoted(names));
-        machine.call("claiming the server", &claim)?;
+        machine.call(TRANSFER, "claiming the server", &claim)?;
         for packed in &parts {
             let expectation = expected.remove(&packed.part);
             if let Some(bundle) = self.bundle(machine, node, packed)? {
@@ -277,7 +255,7 @@ impl Inner {
             }
         }
         done("receive");
-        steps(&parts, installation.defers_images)
+        steps(node, &parts, installation.defers_images)
             .into_iter()
             .try_for_each(run)?;
         self.tell(&node.name, "started", DomainState::Running);
@@ -294,7 +272,7 @@ impl Inner {
     ) -> Result<bool> {
         let facts = Facts::of(machine)?;
         if facts.has("pending") {
-            machine.call_in(SCRIPT, "starting to import images", "start_pending")?;
+            machine.call(SCRIPT, "starting to import images", "start_pending")?;
         }
         let is_needed = |wanted| {
             let mut tools = TOOLS.iter();
@@ -321,7 +299,7 @@ impl Inner {
         packed: &'a Packed,
     ) -> Result<Option<ImageBundle<'a>>> {
         let Packed { name, path, .. } = packed;
-        let has = machine.call("looking for an image", &format!("has {name}"))?;
+        let has = machine.call(TRANSFER, "looking for an image", &format!("has {name}"))?;
         if has.trim() == "yes" {
             return Ok(None);
         }
@@ -342,7 +320,7 @@ struct Facts(String);
 
 impl Facts {
     fn of(machine: &Machine) -> Result<Self> {
-        let output = machine.call_in(SCRIPT, "checking the server", "print_facts");
+        let output = machine.call(SCRIPT, "checking the server", "print_facts");
         output.map(Self)
     }
 

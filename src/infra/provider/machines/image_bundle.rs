@@ -1,6 +1,6 @@
 //! Transfers an image from the store to a server.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
 use std::process::ChildStdin;
 
@@ -9,21 +9,12 @@ use regent_model::event::{Events, chain};
 use regent_model::file::ReadError;
 use regent_model::plan::NodePlan;
 use regent_model::sha256::Sha256;
-use regent_store as store;
 
 use super::offer::{ImageReceiver, Offer};
 use super::{Machine, ProviderError, Result};
 
-/// Sends an image uncompressed.
-pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Result<()> {
-    machine.send("receiving an image", &["receive", name, ""], |stdin| {
-        let sent = store::archive(image).stdout(stdin).status()?;
-        match sent.success() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!("tar: {sent}"))),
-        }
-    })
-}
+/// The script that brings images onto a server. Its first argument names a function.
+pub(super) const TRANSFER: &str = include_str!("transfer.sh");
 
 /// A compressed image, bound for one server.
 pub(super) struct ImageBundle<'a> {
@@ -33,16 +24,16 @@ pub(super) struct ImageBundle<'a> {
     pub(super) name: &'a str,
     /// The compressed file.
     pub(super) path: &'a Utf8Path,
-    /// The same file, kept open because it is removed as soon as any server fails to unpack it.
+    /// The same file, opened.
     pub(super) file: File,
     pub(super) events: &'a Events,
 }
 
 impl ImageBundle<'_> {
-    /// Uploads and unpacks the image.
+    /// Uploads the image.
     pub(super) fn send(&self) -> Result<()> {
         self.upload()?;
-        self.unpack_with("use_up")
+        self.store_with("use_up")
     }
 
     /// Uploads the file, and returns its size and hash. Resumes a partial upload, and restarts if the result is
@@ -68,7 +59,9 @@ impl ImageBundle<'_> {
     /// The number of bytes that the server already has.
     fn bytes_received(&self, sha256: &Sha256) -> Result<u64> {
         let function = format!("begun {sha256}");
-        let output = self.machine.call("looking for an image", &function)?;
+        let output = self
+            .machine
+            .call(TRANSFER, "looking for an image", &function)?;
         Ok(output.trim().parse().unwrap_or(0))
     }
 
@@ -85,19 +78,21 @@ impl ImageBundle<'_> {
             &from.to_string(),
         ];
         let copy = |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
-        self.machine.send("receiving an image", &function, copy)
+        self.machine
+            .send(TRANSFER, "receiving an image", &function, copy)
+            .map(drop)
     }
 
     fn from(&self, byte: u64) -> io::Result<&File> {
         (&self.file).seek(SeekFrom::Start(byte)).map(|_| &self.file)
     }
 
-    /// Unpacks the image with a function of the script. Removes the compressed file after a failure: it may be damaged,
-    /// and the next attempt recreates it.
-    fn unpack_with(&self, function: &str) -> Result<()> {
+    /// Gives the uploaded file its name, with a function of the script.
+    fn store_with(&self, function: &str) -> Result<()> {
+        let function = [function, self.name];
         self.machine
-            .call_long("unpacking an image", &[function, self.name])
-            .inspect_err(|_| drop(fs::remove_file(self.path)))
+            .call_long(TRANSFER, "storing an image", &function)
+            .map(drop)
     }
 
     /// The image's name in the store, without the suffixes of a part that stays packed.
@@ -119,7 +114,7 @@ impl ImageReceiver for ImageBundle<'_> {
         let (bytes, sha256) = self.upload()?;
         let address = self.node.address;
         self.machine
-            .call("offering an image", &format!("offer {address}"))?;
+            .call(TRANSFER, "offering an image", &format!("offer {address}"))?;
         Ok(Offer {
             by: self.node.name.clone(),
             address,
@@ -129,12 +124,12 @@ impl ImageReceiver for ImageBundle<'_> {
     }
 
     fn unpack(&self) -> Result<()> {
-        self.unpack_with("open")
+        self.store_with("open")
     }
 
     fn withdraw(&self) -> Result<()> {
         self.machine
-            .call("withdrawing an offered image", "withdraw")
+            .call(TRANSFER, "withdrawing an offered image", "withdraw")
             .map(drop)
     }
 
@@ -144,8 +139,10 @@ impl ImageReceiver for ImageBundle<'_> {
         let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
         let address = offer.address.to_string();
         let function = ["fetch", &bytes, &sha256, &address, self.name];
-        let fetched = self.machine.call_long("fetching an image", &function);
-        fetched.or_else(|error| {
+        let fetched = self
+            .machine
+            .call_long(TRANSFER, "fetching an image", &function);
+        fetched.map(drop).or_else(|error| {
             self.note(&chain(&error));
             self.send()
         })
@@ -154,14 +151,14 @@ impl ImageReceiver for ImageBundle<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::io::Write as _;
     use std::net::TcpListener;
     use std::process::Stdio;
 
-    use regent_testing::{TempDir, skipped, write_file};
+    use regent_testing::TempDir;
 
     use super::*;
-    use crate::provider::machines::machine::SCRIPT;
     use crate::testing::eval;
 
     /// Whether a server that expects `packed` and gets `handed` installs the image. Asserts that no other file is left.
@@ -177,10 +174,13 @@ mod tests {
         fs::create_dir(home).unwrap();
         let (bytes, sha256) = (packed.len(), Sha256::of(packed));
         let fetch = format!("home={home} offered={port}; fetch {bytes} {sha256} 127.0.0.1 image");
-        let fetched = eval(SCRIPT, &fetch).output();
+        let fetched = eval(TRANSFER, &fetch).output();
         offer.join().unwrap();
         let is_fetched = fetched.unwrap().status.success();
-        assert_eq!(home.join("images/image/file").exists(), is_fetched);
+        assert_eq!(
+            fs::read(home.join("images/image")).ok().as_deref(),
+            is_fetched.then_some(packed)
+        );
         let mut left = home.read_dir_utf8().unwrap();
         assert!(!left.any(|file| file.unwrap().file_name().starts_with("packed")));
         is_fetched
@@ -188,16 +188,9 @@ mod tests {
 
     /// The offering server, or the network in between, may be compromised.
     #[test]
-    fn nothing_is_unpacked_but_what_regent_has_packed() {
+    fn nothing_is_stored_but_what_regent_has_packed() {
         let scratch: &Utf8Path = &TempDir::new();
-        let packed = ["ours", "else"].map(|name| {
-            let image = scratch.join("store").join(name);
-            write_file(image.join("file"), name);
-            store::packed(&image).map(|packed| fs::read(packed).unwrap())
-        });
-        let [Ok(ours), Ok(other)] = packed else {
-            return skipped::because("needs zstd");
-        };
+        let [ours, other] = ["ours", "else"].map(|text| text.as_bytes().to_vec());
         let is_fetched = |home, handed| is_fetched(&scratch.join(home), &ours, handed);
         assert!(is_fetched("whole", ours.clone()));
         assert!(is_fetched("more", [&ours[..], &other].concat()));
@@ -214,7 +207,7 @@ mod tests {
         let keep = |from: usize, sent: &[u8]| {
             let keep =
                 format!("home={home}; (keep {bytes} {sha256} {from}) || true; begun {sha256}");
-            let mut keeping = eval(SCRIPT, &keep);
+            let mut keeping = eval(TRANSFER, &keep);
             keeping.stdin(Stdio::piped()).stdout(Stdio::piped());
             let mut keeping = keeping.stderr(Stdio::null()).spawn().unwrap();
             keeping.stdin.take().unwrap().write_all(sent).unwrap();

@@ -1,5 +1,4 @@
-//! One server, which regent controls only through the functions of `node.sh` and of the host nodes' script.
-//! Everything here blocks.
+//! One server, which regent controls only through the functions of its scripts. Everything here blocks.
 
 use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
@@ -11,17 +10,18 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 use regent_model::config::MachineAddress;
-use regent_model::name::LabId;
+use regent_model::event::Events;
+use regent_model::name::{LabId, NodeName};
 use regent_model::plan::NodeKind;
 use regent_model::sha256::Sha256;
 
-use super::{DomainState, ProviderError, Result, outage};
+use super::{DomainState, ProviderError, Result, container, outage};
 use crate::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
 use crate::node::{KeyPair, Transport, quoted};
 use crate::os;
 
-/// The script that receives images on a server, and runs a container node there.
-pub(super) const SCRIPT: &str = concat!(os::script!(), include_str!("node.sh"));
+/// The script that observes and releases an adopted node.
+pub(super) const ADOPTED: &str = concat!(os::script!(), include_str!("adopted.sh"));
 
 /// How long a failed login is remembered before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -81,18 +81,8 @@ impl Machine {
         }
     }
 
-    /// Calls a function of the script, and returns its output.
-    pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
-        self.call_in(SCRIPT, doing, function)
-    }
-
-    /// Like [`call`](Self::call), for any script whose first argument names a function.
-    pub(super) fn call_in(
-        &self,
-        script: &str,
-        doing: &'static str,
-        function: &str,
-    ) -> Result<String> {
+    /// Calls a function of a script whose first argument names one, and returns its output.
+    pub(super) fn call(&self, script: &str, doing: &'static str, function: &str) -> Result<String> {
         let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
         if let Shell::Unreached(since, said) = &*shell
             && since.elapsed() < RETRY_DELAY
@@ -144,30 +134,25 @@ impl Machine {
         })
     }
 
-    /// Calls a function of the script that may take long. There is no timeout.
-    pub(super) fn call_long(&self, doing: &'static str, function: &[&str]) -> Result<()> {
-        self.send(doing, function, |_| Ok(()))
+    /// Like [`call`](Self::call), for a function that may take long. There is no timeout.
+    pub(super) fn call_long(
+        &self,
+        script: &str,
+        doing: &'static str,
+        function: &[&str],
+    ) -> Result<String> {
+        self.send(script, doing, function, |_| Ok(()))
     }
 
-    /// Calls a function of the script with `input` writing its standard input. There is no timeout.
+    /// Like [`call_long`](Self::call_long), with `input` writing the function's standard input.
     pub(super) fn send(
         &self,
+        script: &str,
         doing: &'static str,
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
-    ) -> Result<()> {
-        let script = with_arguments(SCRIPT, &quoted(function));
-        self.run(doing, &format!("exec >/dev/null\n{script}"), input)
-            .map(drop)
-    }
-
-    /// Runs a script with `input` writing its standard input, and returns its output. There is no timeout.
-    pub(super) fn run(
-        &self,
-        doing: &'static str,
-        script: &str,
-        input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<String> {
+        let script = &with_arguments(script, &quoted(function));
         let failed = |message: &str| self.refused(doing, message);
         let login = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
             Shell::Open { shared_login, .. } => (**shared_login).clone(),
@@ -181,6 +166,25 @@ impl Machine {
         }
     }
 
+    /// Calls a function that removes the server's node, and warns of each thing that it says it has left.
+    pub(super) fn call_removal(
+        &self,
+        (script, function): (&str, &str),
+        node: &NodeName,
+        set_aside: SetAside,
+        events: &Events,
+    ) -> Result<()> {
+        let mode = match set_aside {
+            SetAside::Keep => "keep-set-aside",
+            SetAside::Remove => "",
+        };
+        let remarks = self.call_long(script, "removing the node", &[function, mode])?;
+        for remark in remarks.lines() {
+            events.warn(format!("{node}: {remark}"));
+        }
+        Ok(())
+    }
+
     fn refused(&self, doing: &'static str, message: &str) -> ProviderError {
         let (host, said) = (self.login.host().to_owned(), message.to_owned());
         RemoteError::Refused { host, doing, said }.into()
@@ -190,11 +194,11 @@ impl Machine {
     pub(super) fn status(&self) -> Result<NodeStatus> {
         let (script, function) = match self.kind {
             NodeKind::Host => (super::host::SCRIPT, format!("state {}", self.owner)),
-            NodeKind::Adopted => (SCRIPT, "host".to_owned()),
-            NodeKind::Lab | NodeKind::ServerContainer => (SCRIPT, "state".to_owned()),
+            NodeKind::Adopted => (ADOPTED, "state".to_owned()),
+            NodeKind::Lab | NodeKind::ServerContainer => (container::SCRIPT, "state".to_owned()),
         };
         let script = format!("{script}\n{}", outage::print_if_killed());
-        let output = self.call_in(&script, "checking the node's state", &function)?;
+        let output = self.call(&script, "checking the node's state", &function)?;
         let is_killed = self.kind.is_host() && output.lines().any(|line| line == outage::KILLED);
         let output = output.lines().next().unwrap_or_default();
         let mut words = output.split_whitespace();
@@ -212,7 +216,14 @@ impl Machine {
     }
 }
 
-/// Reads standard error to its end, and returns the first lines. A full disk causes one line for each file of an image.
+/// Whether a removal keeps the copies of etcd's data that regent has set aside on the server.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SetAside {
+    Keep,
+    Remove,
+}
+
+/// Reads standard error to its end, and returns the first lines. A full disk causes one line for each file of a part.
 fn first_error_lines(stderr: impl Read) -> String {
     let mut lines = BufReader::new(stderr).lines().map_while(io::Result::ok);
     let first: Vec<_> = lines.by_ref().take(10).collect();
@@ -224,13 +235,8 @@ fn first_error_lines(stderr: impl Read) -> String {
 pub(super) const NO_OWNER: &str = "nobody";
 
 /// The owner that a server records for a lab's node.
-pub(super) fn owner(lab: &LabId, node: &regent_model::name::NodeName) -> String {
+pub(super) fn owner(lab: &LabId, node: &NodeName) -> String {
     format!("{}/{node}", lab.as_str())
-}
-
-/// The connection to the SSH server of a container node on a server.
-pub fn way_in(machine: &MachineAddress) -> Transport {
-    Login::from(machine).transport("exec sh /var/lib/regent-node/node/node.sh enter")
 }
 
 /// Starts the SSH server for one connection to a host node or an adopted one.
@@ -252,7 +258,7 @@ pub fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -
 }
 
 /// Returns the script with these quoted arguments.
-pub(super) fn with_arguments(script: &str, arguments: &str) -> String {
+fn with_arguments(script: &str, arguments: &str) -> String {
     format!("set -- {arguments}\n{script}")
 }
 

@@ -1,6 +1,6 @@
-//! Nodes on existing servers, either on the server itself or in a system container that shares its network. regent
-//! reaches them with the user's own `ssh`.
+//! Nodes on existing servers. regent reaches them with the user's own `ssh`.
 
+mod container;
 mod fault;
 mod host;
 mod image_bundle;
@@ -13,13 +13,13 @@ mod sweep;
 
 use super::error::Result;
 use super::{
-    Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,
-    identity,
+    Answer, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,
 };
 
+pub use container::way_in;
 pub use host::{HostSettings, Installation, SERVER_PROXY, UNINSTALL, inspection};
 use machine::Machine;
-pub use machine::{way_in, way_to_host};
+pub use machine::way_to_host;
 pub(super) use nodes::Machines;
 pub use outage::OUTAGE_DIR;
 pub(super) use sweep::sweep;

@@ -1,33 +1,27 @@
 //! The provider for nodes on existing servers.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ipnet::Ipv4Net;
 use regent_model::event::Events;
 use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodeKind, NodePlan};
-use regent_store as store;
-use regent_store::image::DATABASES;
-use serde_json::json;
 use tokio::sync::broadcast;
 
 use super::fault::strength;
-use super::host::{Installation, SetAside};
-use super::image_bundle::{ImageBundle, send_plain};
-use super::machine::{NO_OWNER, SCRIPT, owner};
+use super::host::Installation;
+use super::image_bundle::ImageBundle;
+use super::machine::{ADOPTED, NO_OWNER, SetAside, owner};
 use super::offer::{Expectation, Offers};
-use super::pack::pack;
 use super::{
-    Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
-    Result, Strength, identity,
+    Answer, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError, Result,
+    Strength, container,
 };
 use crate::lab::LabLocation;
 use crate::provider::blocking;
@@ -39,7 +33,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// A dozen nodes, a few changes each.
 const CHANGES: usize = 256;
 
-const UNIT: &str = include_str!("regent-node.service");
+const NOT_INSTALLED: &str = "its installation is not complete; run `regent up`";
 
 /// The servers of a lab. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -49,8 +43,6 @@ pub(in crate::provider) struct Machines(Arc<Inner>);
 pub(super) struct Inner {
     /// The lab's admin kubeconfig, whose CA identifies the cluster.
     kubeconfig: Utf8PathBuf,
-    /// The pod subnet if an external CNI plugin is used. Its routes can be recognized only by that range.
-    pods: Option<Ipv4Net>,
     /// The certificate directory, which `kubeadm reset` must be told.
     certificates: camino::Utf8PathBuf,
     machines: BTreeMap<NodeName, Machine>,
@@ -65,13 +57,11 @@ impl Machines {
     /// Creates the provider without connecting.
     pub(in crate::provider) fn new(
         place: &LabLocation,
-        pods: Option<Ipv4Net>,
         certificates: camino::Utf8PathBuf,
         events: &Events,
     ) -> Self {
         Self(Arc::new(Inner {
             kubeconfig: place.paths.kubeconfig(),
-            pods,
             certificates,
             machines: servers(place),
             changes: broadcast::Sender::new(CHANGES),
@@ -117,90 +107,31 @@ impl Inner {
         }
     }
 
-    fn ensure(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<bool> {
-        let name = &node.name;
-        let state = self.state(machine, name)?;
-        let is_host = machine.kind.is_host() && state != DomainState::Undefined;
-        if is_host && self.end_outage(machine, name)? {
-            return Ok(true);
-        }
-        match state {
-            DomainState::Running if machine.kind.is_host() => return Ok(false),
-            _ if machine.kind == NodeKind::Host => return Err(not_installed(name)),
-            _ if !machine.kind.is_installed_by_regent() => {
-                let why =
-                    "this adopted server is no longer in a cluster; remove the node from `adopted`";
-                return Err(ProviderError::cannot("start", name, why));
+    /// Starts a node that exists, and ends its outage. Returns whether it was off.
+    fn start(&self, machine: &Machine, node: &NodeName) -> Result<bool> {
+        let state = self.state(machine, node)?;
+        let cannot_start = |why| Err(ProviderError::cannot("start", node, why));
+        match (machine.kind, state) {
+            (NodeKind::Adopted, DomainState::Undefined) => cannot_start(
+                "this adopted server is no longer in a cluster; remove the node from `adopted`",
+            ),
+            (NodeKind::Host, DomainState::Undefined) => cannot_start(NOT_INSTALLED),
+            (NodeKind::Host | NodeKind::Adopted, _) => match self.end_outage(machine, node)? {
+                false if state != DomainState::Running => cannot_start(NOT_INSTALLED),
+                started => Ok(started),
+            },
+            (NodeKind::Lab | NodeKind::ServerContainer, DomainState::Undefined) => cannot_start(
+                "its container is gone, and regent creates none; remove its server from cluster.yaml, and run `regent up`",
+            ),
+            (NodeKind::Lab | NodeKind::ServerContainer, _) => {
+                // A running node may have its link down.
+                machine.call(container::SCRIPT, "starting the node", "start")?;
+                if state != DomainState::Running {
+                    self.tell(node, "started", DomainState::Running);
+                }
+                Ok(state != DomainState::Running)
             }
-            DomainState::Undefined => self.make(machine, node, media)?,
-            DomainState::Off | DomainState::Paused | DomainState::Running => {}
         }
-        // A running node may have its link down.
-        machine.call("starting the node", "start")?;
-        if state == DomainState::Running {
-            return Ok(false);
-        }
-        self.tell(name, "started", DomainState::Running);
-        Ok(true)
-    }
-
-    /// Sends the images that the server lacks, and creates the node.
-    fn make(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<()> {
-        let Boot::Container { root, containerd } = &media.boot else {
-            return Err(ProviderError::Media {
-                node: node.name.clone(),
-                wanted: "container root",
-            });
-        };
-        let _making = self.creation_guard();
-        // A load balancer needs only the root image.
-        let images = [Some(root), containerd.as_ref()].into_iter().flatten();
-        let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
-        let claim = format!("claim {} {}", machine.owner, images.join(" "));
-        machine.call("claiming the server", &claim)?;
-        let send = |image: &Utf8PathBuf| self.send(machine, node, image);
-        let lower = send(root)?;
-        let images = containerd.as_ref().map(send).transpose()?;
-        let files = identity::files(node, media);
-        let mut settings = vec![
-            ("lower", lower),
-            ("images", images.unwrap_or_default()),
-            ("unit", UNIT.to_owned()),
-            ("node.sh", SCRIPT.to_owned()),
-            ("boot.json", json!(media.boot).to_string()),
-        ];
-        settings.extend(self.pods.map(|range| ("pods", range.to_string())));
-        let function = ["make", &*DATABASES.join(" ")];
-        machine.send("creating the node", &function, |stdin| {
-            pack(stdin, &settings, &files)
-        })
-    }
-
-    /// Sends an image unless the server has it, and returns its path there.
-    fn send(&self, machine: &Machine, node: &NodePlan, image: &Utf8Path) -> Result<String> {
-        let name = image.file_name().unwrap_or_default();
-        let there = format!("/var/lib/regent-node/images/{name}");
-        let form = machine.call("looking for an image", &format!("has {name}"))?;
-        let packed = match form.trim() {
-            "yes" => return Ok(there),
-            // An image that cannot be compressed here is sent uncompressed.
-            "packed" => store::packed(image).ok(),
-            _ => None,
-        };
-        let opened = packed.and_then(|path| Some((File::open(&path).ok()?, path)));
-        let Some((file, path)) = opened else {
-            self.events.note(format!("{}: sending {name}", node.name));
-            return send_plain(machine, name, image).map(|()| there);
-        };
-        let bundle = ImageBundle {
-            machine,
-            node,
-            name,
-            path: &path,
-            file,
-            events: &self.events,
-        };
-        self.deliver(&bundle, None).map(|()| there)
     }
 
     /// Counts the calling thread among those that create a node, until the result is dropped.
@@ -220,24 +151,6 @@ impl Inner {
             _ => self.offers.take(bundle.name, bundle, expectation),
         }
     }
-
-    fn heal(&self, machine: &Machine, node: &NodeName) -> Result<()> {
-        let state = self.state(machine, node)?;
-        if state == DomainState::Undefined {
-            return Err(ProviderError::in_state("start", node, state));
-        }
-        if machine.kind.is_host() {
-            return match self.end_outage(machine, node)? || state == DomainState::Running {
-                true => Ok(()),
-                false => Err(not_installed(node)),
-            };
-        }
-        machine.call("starting the node", "start")?;
-        if state != DomainState::Running {
-            self.tell(node, "started", DomainState::Running);
-        }
-        Ok(())
-    }
 }
 
 /// Returns the servers of a lab's nodes.
@@ -249,32 +162,15 @@ fn servers(place: &LabLocation) -> BTreeMap<NodeName, Machine> {
     servers.collect()
 }
 
-fn not_installed(node: &NodeName) -> ProviderError {
-    let why = "its installation is not complete; run `regent up`";
-    ProviderError::cannot("start", node, why)
-}
-
-/// Refuses an action that only a container supports.
-fn refuse_host(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
-    let why = "the node is the server itself, and regent does this only to its containers";
-    match machine.kind.is_host() {
-        true => Err(ProviderError::cannot(action, node, why)),
-        false => Ok(()),
-    }
-}
-
 impl Provider for Machines {
     /// The servers' network already exists.
     fn ensure_network(&self) -> Answer<'_, ()> {
         async { Ok(()) }.boxed()
     }
 
-    fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool> {
-        let (plan, media) = (node.clone(), media.clone());
-        self.with(&node.name, move |inner, machine, _| {
-            inner.ensure(machine, &plan, &media)
-        })
-        .boxed()
+    /// Only [`install`](Self::install) creates a node on a server.
+    fn ensure_node<'a>(&'a self, node: &'a NodePlan, _: &'a NodeMedia) -> Answer<'a, bool> {
+        self.with(&node.name, Inner::start).boxed()
     }
 
     fn install<'a>(&'a self, node: &'a NodePlan, installation: Installation) -> Answer<'a, bool> {
@@ -293,19 +189,23 @@ impl Provider for Machines {
         .boxed()
     }
 
-    fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()> {
+    fn remove_node<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
-            if !machine.kind.is_installed_by_regent() {
-                let function = ["release", inner.certificates.as_str()];
-                return machine.call_long("removing the node from the cluster", &function);
-            }
-            if machine.kind.is_host() {
-                machine.uninstall(node, &inner.kubeconfig, SetAside::Keep, &inner.events)?;
-            } else {
-                // Even without a node, the server may have images or a set-aside disk.
-                let function = ["remove", if comes_back { "images" } else { "" }];
-                machine.call_long("removing the node", &function)?;
+            let events = &inner.events;
+            match machine.kind {
+                NodeKind::Adopted => {
+                    let (doing, pki) = ("removing the node from the cluster", &inner.certificates);
+                    return machine
+                        .call_long(ADOPTED, doing, &["release", pki.as_str()])
+                        .map(drop);
+                }
+                NodeKind::Host => {
+                    machine.uninstall(node, &inner.kubeconfig, SetAside::Keep, events)?;
+                }
+                NodeKind::Lab | NodeKind::ServerContainer => {
+                    machine.remove_container(node, SetAside::Keep, events)?;
+                }
             }
             if state != DomainState::Undefined {
                 inner.tell(node, "undefined", DomainState::Undefined);
@@ -319,19 +219,6 @@ impl Provider for Machines {
         if let Some(machine) = self.0.machines.get(node) {
             machine.disowned.store(true, Ordering::Relaxed);
         }
-    }
-
-    fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
-        self.with(node, |inner, machine, node| {
-            refuse_host(machine, node, "set aside")?;
-            if inner.state(machine, node)? == DomainState::Undefined {
-                return Ok(None);
-            }
-            let path = machine.call("setting the node aside", "aside")?;
-            inner.tell(node, "undefined", DomainState::Undefined);
-            Ok(Some(path.trim().into()))
-        })
-        .boxed()
     }
 
     /// A server that does not answer in time counts as off.
@@ -363,26 +250,11 @@ impl Provider for Machines {
             .boxed()
     }
 
-    /// The image is unknown if the server does not answer, or if its node predates `boot.json`.
-    fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
-        async {
-            let output = self.with(node, |_, machine, _| {
-                match machine.kind.has_regent_image() {
-                    false => Ok(String::new()),
-                    true => machine.call("reading the node's image", "boots"),
-                }
-            });
-            let output = output.await.unwrap_or_default();
-            Ok(serde_json::from_str(&output).ok())
-        }
-        .boxed()
-    }
-
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         async {
-            let output = self.with(node, |_, machine, node| {
-                refuse_host(machine, node, "read the console of")?;
-                machine.call("reading the node's console", "console")
+            let output = self.with(node, |_, machine, _| match machine.kind.is_host() {
+                true => Ok(String::new()),
+                false => machine.call(container::SCRIPT, "reading the node's console", "console"),
             });
             output.await.ok().filter(|output| !output.is_empty())
         }
@@ -390,8 +262,10 @@ impl Provider for Machines {
     }
 
     fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
-        self.with(node, |inner, machine, node| inner.heal(machine, node))
-            .boxed()
+        self.with(node, |inner, machine, node| {
+            inner.start(machine, node).map(drop)
+        })
+        .boxed()
     }
 
     fn strength(&self, node: &NodeName, fault: Fault) -> Strength {

@@ -53,14 +53,14 @@ impl Inner {
         fault: Fault,
     ) -> Result<Instant> {
         let missing = |why| ProviderError::unsupported(node, fault, why);
-        let call = |function: &str| machine.call_in(SCRIPT, OPERATION, function);
+        let call = |function: &str| machine.call(SCRIPT, OPERATION, function);
         let (function, silences, kills) = match fault {
             Fault::PowerCut => ("cut_power", true, true),
             Fault::Kill => ("kill_node", false, true),
             Fault::LinkDown => ("silence", true, false),
-            Fault::Reset if machine.call(OPERATION, "has_reset")?.trim() == "yes" => {
+            Fault::Reset if call("can_reset")?.trim() == "yes" => {
                 let before = Instant::now();
-                return machine.call(OPERATION, "reset_host").map(|_| before);
+                return call("reset_server").map(|_| before);
             }
             Fault::Reset => {
                 return Err(missing(
@@ -88,7 +88,7 @@ impl Inner {
 
     /// Ends a host node's outage, if it has one. Returns whether that has started the node.
     pub(super) fn end_outage(&self, machine: &Machine, node: &NodeName) -> Result<bool> {
-        let output = machine.call_in(SCRIPT, "reverting the node's fault", "revert")?;
+        let output = machine.call(SCRIPT, "reverting the node's fault", "revert")?;
         let started = output.trim() == "off";
         if started {
             self.tell(node, "started", DomainState::Running);

@@ -11,6 +11,15 @@ STATE=/run/regent-outage
 # Prints `yes` if `silence` can work.
 can_silence() { [ -z "${SSH_CONNECTION:-}" ] || ! nft list tables >/dev/null 2>&1 || echo yes; }
 
+# Prints `yes` if `reset_server` can work. The kernel of a server that is a container is its host's.
+can_reset() { [ "$(readlink /proc/self/ns/pid)" != 'pid:[4026531836]' ] || [ ! -w /proc/sysrq-trigger ] || echo yes; }
+
+# Reboots the server without a shutdown, as soon as the caller has its answer.
+reset_server() {
+	[ "$(can_reset)" = yes ]
+	(sleep 0.2 && echo b >/proc/sysrq-trigger) >/dev/null 2>&1 &
+}
+
 revert_after() {
 	systemctl stop regent-outage.timer 2>/dev/null || true
 	systemd-run --quiet --collect --unit regent-outage --on-active "$1" --timer-property AccuracySec=1s \

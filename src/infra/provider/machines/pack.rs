@@ -35,11 +35,8 @@ pub(super) fn pack(
         let path = Utf8PathBuf::from(format!("upper{}", file.path));
         let above: Vec<_> = path.ancestors().skip(1).filter(|one| *one != "").collect();
         for directory in above.into_iter().rev() {
-            // An upper directory hides the mode of the one below it, and sshd insists on root's.
-            let private = directory.starts_with("upper/root");
             if made.insert(directory.to_owned()) {
-                let mode = if private { 0o700 } else { 0o755 };
-                add(directory, tar::EntryType::Directory, mode, &[])?;
+                add(directory, tar::EntryType::Directory, 0o755, &[])?;
             }
         }
         add(&path, tar::EntryType::Regular, file.mode, &file.content)?;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use regent_model::event::Events;
 use regent_model::name::NodeName;
+use regent_model::plan::NodeKind;
 
-use super::host::SetAside;
-use super::machine::owner;
+use super::machine::{ADOPTED, SetAside, owner};
 use super::{Machine, ProviderError};
 use crate::lab::LabLocation;
 
@@ -19,15 +19,16 @@ pub(in crate::provider) fn sweep(
     events: &Events,
 ) -> Result<(), ProviderError> {
     let remove = |node: &NodeName, machine: &Machine| -> Result<(), ProviderError> {
-        if !machine.kind.is_installed_by_regent() {
-            return machine.call("removing regent's files", "forget").map(drop);
-        }
-        if machine.kind.is_host() {
-            return machine.uninstall(node, &place.paths.kubeconfig(), SetAside::Remove, events);
-        }
-        match machine.status()?.owner == machine.owner {
-            true => machine.call_long("removing the node", &["sweep"]),
-            false => Ok(()),
+        match machine.kind {
+            NodeKind::Adopted => machine
+                .call(ADOPTED, "removing regent's files", "forget")
+                .map(drop),
+            NodeKind::Host => {
+                machine.uninstall(node, &place.paths.kubeconfig(), SetAside::Remove, events)
+            }
+            NodeKind::Lab | NodeKind::ServerContainer => {
+                machine.remove_container(node, SetAside::Remove, events)
+            }
         }
     };
     let left = std::thread::scope(|scope| {

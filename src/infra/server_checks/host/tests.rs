@@ -1,14 +1,13 @@
-use regent_model::config::Install;
 use regent_model::fixture::planned;
 
 use super::*;
 use crate::server_checks::tests::{machine, messages, servers};
 use crate::server_checks::{Machine, obstacles};
 
-fn plan(kubernetes: &str, install: Install) -> Plan {
+fn plan(kubernetes: &str) -> Plan {
     let mut plan = planned(|spec| {
         spec.control_plane.machines = vec!["root@10.0.0.1".parse().unwrap()];
-        (spec.control_plane.count, spec.workers.count, spec.install) = (1, 0, install);
+        (spec.control_plane.count, spec.workers.count) = (1, 0);
     });
     plan.kubernetes = kubernetes.parse().unwrap();
     plan
@@ -16,13 +15,17 @@ fn plan(kubernetes: &str, install: Install) -> Plan {
 
 /// Returns the findings for facts that are separated by commas. An error starts with `!`.
 fn findings(kubernetes: &str, facts: &str) -> String {
-    let (facts, plan) = (&facts.replace(',', "\n"), &plan(kubernetes, Install::Host));
+    findings_for(kubernetes, facts, true)
+}
+
+fn findings_for(kubernetes: &str, facts: &str, joins: bool) -> String {
+    let (facts, plan) = (&facts.replace(',', "\n"), &plan(kubernetes));
     let show = |state| match state {
         State::Missing { what, remedy } => format!("!{what}; {remedy}"),
         State::Doubtful { what, remedy } => format!("?{what}; {remedy}"),
         State::Fine { what } => what,
     };
-    let states = Inspected { facts, plan }.states().into_iter();
+    let states = Inspected { facts, plan, joins }.states().into_iter();
     states.map(show).collect::<Vec<_>>().join("\n")
 }
 
@@ -42,13 +45,18 @@ fn a_server_may_have_what_suits_the_cluster() {
 
 #[test]
 fn only_a_dual_stack_cluster_needs_ipv6_forwarding() {
-    let (facts, mut plan) = ("ipv6-forwarding=off", plan("1.34.3", Install::Host));
+    let (facts, mut plan) = ("ipv6-forwarding=off", plan("1.34.3"));
     assert_eq!(findings("1.34.3", facts), "");
     plan.network.pod_subnet_v6 = Some(regent_model::config::Ipv6Range {
         range: "fd00:10:244::/56".parse().unwrap(),
         first: false,
     });
-    let states = Inspected { facts, plan: &plan }.states();
+    let states = Inspected {
+        facts,
+        plan: &plan,
+        joins: true,
+    }
+    .states();
     assert!(matches!(states[..], [State::Missing { .. }]));
 }
 
@@ -156,44 +164,31 @@ fn each_obstacle_is_named_with_its_fix() {
 }
 
 #[test]
-fn container_nodes_have_the_stricter_requirements() {
-    let on = |system: &str, architecture: &str, install| {
+fn an_unsupported_or_untried_platform_is_named() {
+    let on = |system: &str, architecture: &str| {
         let server = Machine {
             system: system.to_owned(),
             architecture: architecture.to_owned(),
             ..machine(1)
         };
-        messages(obstacles(&servers(vec![server]), &plan("1.34.3", install))).concat()
+        messages(obstacles(&servers(vec![server]), &plan("1.34.3"))).concat()
     };
-    assert_eq!(on("debian 13", "x86_64", Install::Host), "");
-    for (system, architecture, install, words) in [
-        ("rocky 9.4", "x86_64", Install::Host, "is untried"),
-        (
-            "rocky 9.4",
-            "x86_64",
-            Install::Container,
-            "set `install: host`",
-        ),
-        (
-            "fedora 43",
-            "x86_64",
-            Install::Host,
-            "does not support fedora 43",
-        ),
-        (
-            "debian 13",
-            "aarch64",
-            Install::Host,
-            "set `architecture: arm64`",
-        ),
-        (
-            "debian 13",
-            "riscv64",
-            Install::Host,
-            "do not support the architecture",
-        ),
+    assert_eq!(on("debian 13", "x86_64"), "");
+    for (system, architecture, words) in [
+        ("rocky 9.4", "x86_64", "is untried"),
+        ("fedora 43", "x86_64", "does not support fedora 43"),
+        ("debian 13", "aarch64", "set `architecture: arm64`"),
+        ("debian 13", "riscv64", "do not support the architecture"),
     ] {
-        let found = on(system, architecture, install);
+        let found = on(system, architecture);
         assert!(found.contains(words), "{found}");
     }
+}
+
+#[test]
+fn a_dedicated_load_balancer_needs_nothing_that_only_pods_need() {
+    let facts = "containerd=1.6.20,kubelet=1.30.1,image-space=5,missing=iptables,cni-config=/etc/cni/net.d/00-own.conf";
+    assert_eq!(findings_for("1.31.0", facts, true).lines().count(), 5);
+    assert_eq!(findings_for("1.31.0", facts, false), "");
+    assert!(findings_for("1.31.0", "missing=gzip", false).starts_with('!'));
 }

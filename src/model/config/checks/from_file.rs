@@ -21,7 +21,8 @@ const SYNONYMS: [&str; 4] = ["probes", "tests", "assertions", "monitors"];
 /// # Errors
 /// If an error of the file could hide a check or a budget.
 pub fn load_checks(text: &str, file_name: &str) -> Result<Option<Loaded>, Diagnostics> {
-    let (read, mut marks) = load::read(text, &Machine::default(), &Overrides::new());
+    let (overrides, existing) = (Overrides::new(), Default::default());
+    let (read, mut marks) = load::read(text, &Machine::default(), &overrides, &existing);
     let Some((spec, positions)) = read else {
         return match text.len() > MAX_BYTES || mentions_check(text) || mentions_budget(text) {
             true => Err(Diagnostics::new(file_name, text, marks)),

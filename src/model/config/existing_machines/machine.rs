@@ -29,10 +29,11 @@ section! {
         /// The name of a host node. The default is the server's host name in lower case. It cannot be changed while the
         /// node is in the cluster.
         name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none";
-        /// Overrides the top-level `install`. Setting `host` here converts one container node.
+        /// Overrides the top-level `install`. `host` converts this one container node. A dedicated load balancer is
+        /// converted only by this key.
         install "install": Option<Install> = None, optional_word(), omit "Option::is_none";
         /// The server's CPU architecture. `regent init --ssh` and `regent adopt` write it. arm64 is untried on real
-        /// servers, and needs `install: host`.
+        /// servers.
         architecture "architecture": Architecture = Architecture::Amd64, install::architecture(), omit "Architecture::is_amd64";
         /// The SSH host name or address, if it differs from `address`. regent changes nothing on a host that does not
         /// have `address`.

@@ -27,7 +27,7 @@ pub(super) fn node_files(
     node: &NodePlan,
     listings: &Listings<'_>,
 ) -> Vec<PlannedFile> {
-    if node.adopted {
+    if !node.kind().is_installed_by_regent() {
         return Vec::new();
     }
     let file = PlannedFile::new;
@@ -62,7 +62,9 @@ pub(super) fn node_files(
         (&plan.backup, node.role, node.external_etcd)
     {
         let [script, service, timer] = render::backup::FILES;
-        let own = plan.control_plane().filter(|node| !node.adopted);
+        let own = plan
+            .control_plane()
+            .filter(|node| node.kind().is_installed_by_regent());
         let position = own.take_while(|other| other.name != node.name).count();
         let text = render::backup::script(&plan.layout, &plan.cluster, backup);
         files.push(file(script, text).with_mode(0o755));

@@ -102,7 +102,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, files: ReferencedFiles) -> Plan 
         upgrade: spec.upgrade.strategy,
         endpoint: control_plane.endpoint,
         tuning: spec.load_balancer.tuning,
-        pod_failover: Some(spec.effective_pod_failover()),
+        pod_failover: spec.effective_pod_failover(),
         certificates: spec.certificates,
         driver,
         slowdown: spec.hypervisor.slowdown,
@@ -284,7 +284,7 @@ fn node(
     } = member;
     let adopted = number == 0;
     let install = match &machine {
-        Some(machine) if !adopted && role != NodeRole::LoadBalancer => spec.install_of(machine),
+        Some(machine) if !adopted => spec.install_of(machine),
         _ => Install::Container,
     };
     let runs_pods = matches!(role, NodeRole::ControlPlane | NodeRole::Worker);

@@ -78,14 +78,18 @@ pub enum ServerConflict {
     },
     #[error("{address} runs the node {name}, which cannot change its role")]
     OtherRole { address: Ipv4Addr, name: NodeName },
-    #[error("{address} runs the host node {name}, which cannot become a container node")]
-    BackToContainer { address: Ipv4Addr, name: NodeName },
+    #[error(
+        "cluster.yaml has `install: container` for {0}, but regent no longer creates container nodes on servers"
+    )]
+    NewContainer(Ipv4Addr),
     #[error("no node number is free for {0} until other nodes have left")]
     NoNumber(Ipv4Addr),
     #[error(
         "{0} cannot become a host node: it is the only control-plane node, and would have to leave the cluster first"
     )]
     OnlyControlPlane(NodeName),
+    #[error("{0} cannot become a host node: the API is unreachable without its only load balancer")]
+    OnlyLoadBalancer(NodeName),
     #[error("{0} cannot become a host node before the cluster's first `up` has finished")]
     NotCreated(NodeName),
 }
@@ -113,11 +117,10 @@ impl ServerConflict {
                 format!("write `name: {now}`; or {}", rejoin(address))
             }
             Self::OtherRole { address, .. } => rejoin(address),
-            Self::BackToContainer { address, .. } => {
-                format!("write `install: host` for it; or {}", rejoin(address))
-            }
+            Self::NewContainer(_) => "remove `install: container`; existing container nodes then stay as they are, and every other server is a host node".to_owned(),
             Self::NoNumber(_) => "first only remove servers and run `regent up`; then add the new ones".to_owned(),
             Self::OnlyControlPlane(_) => "add two servers to `controlPlane.machines`, behind a load balancer; they join before it leaves".to_owned(),
+            Self::OnlyLoadBalancer(_) => "add a second server to `loadBalancer.machines`; it starts before this one leaves".to_owned(),
             Self::NotCreated(_) => "run `regent down`, then `regent up`".to_owned(),
         }
     }
@@ -147,19 +150,19 @@ impl Servers {
     /// Returns the number that a node's server already has, after checking that the server can have this node.
     pub fn number_of(&self, node: &NodePlan) -> Result<Option<u8>, ServerConflict> {
         let address = node.address;
-        match self.node_on(address) {
+        let now = self.node_on(address);
+        let is_container = |kind| kind == NodeKind::ServerContainer;
+        if is_container(node.kind()) && !now.is_some_and(|(_, kind)| is_container(kind)) {
+            return Err(ServerConflict::NewContainer(address));
+        }
+        match now {
             // The reconciler refuses a new node on an adopted server, and names the steps.
             Some((_, NodeKind::Adopted)) => return Ok(None),
-            Some((known, kind)) => {
+            Some((known, _)) if known.place.is_some_and(|(role, _)| role != node.role) => {
                 let name = known.name.clone();
-                if known.place.is_some_and(|(role, _)| role != node.role) {
-                    return Err(ServerConflict::OtherRole { address, name });
-                }
-                if kind == NodeKind::Host && node.kind() != NodeKind::Host {
-                    return Err(ServerConflict::BackToContainer { address, name });
-                }
+                return Err(ServerConflict::OtherRole { address, name });
             }
-            None => {}
+            _ => {}
         }
         let here = self.known.iter();
         let here = here.filter(|it| it.address == address && it.state != ServerState::Forgotten);

@@ -164,7 +164,7 @@ echo 'show info' | socat -t 1 - UNIX-CONNECT:{} | grep -q '^Pid: '
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{BalancerNodes, Install};
+    use crate::config::BalancerNodes;
     use crate::fixture::planned;
 
     #[test]
@@ -172,7 +172,7 @@ mod tests {
         let plan = planned(|spec| {
             let servers = ["198.18.0.21", "198.18.0.22", "198.18.0.23"];
             spec.control_plane.machines = servers.map(|it| it.parse().unwrap()).into();
-            (spec.install, spec.workers.count) = (Install::Host, 0);
+            spec.workers.count = 0;
             spec.load_balancer.on = BalancerNodes::ControlPlane;
         });
         let files = files(&plan, plan.control_plane().next().unwrap());

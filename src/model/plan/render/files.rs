@@ -105,7 +105,9 @@ fn domain(plan: &Plan, node: &NodePlan) -> Result<String, XmlError> {
 
 fn kubeadm(plan: &Plan, node: &NodePlan) -> Result<Vec<(&'static str, String)>, yaml::Error> {
     let secrets = InitSecrets::placeholder();
-    let first = plan.control_plane().find(|node| !node.adopted);
+    let first = plan
+        .control_plane()
+        .find(|node| node.kind().is_installed_by_regent());
     Ok(match (node.role, node.number) {
         (NodeRole::LoadBalancer, _) => Vec::new(),
         (NodeRole::Etcd, number) => {

@@ -62,9 +62,8 @@ pub(super) fn plan_all(
 /// Plans the twin of `cluster.yaml` with these overrides.
 fn plan(session: &Session, machine: &Machine, overrides: &Overrides) -> Result<Plan, CommandError> {
     let auto = |cluster: &_| session.auto_driver(cluster);
-    let mut values = session.kept_values();
-    values.extend(overrides.clone());
-    let mut file = ClusterFile::overridden(&session.file, machine, auto, &values)?;
+    let existing = session.existing_cluster();
+    let mut file = ClusterFile::overridden(&session.file, machine, auto, overrides, &existing)?;
     session.choose_patch(&mut file)?;
     session.name_servers(&mut file, Default::default())?;
     let twin = derive::twin(&file.plan)?;

@@ -52,7 +52,9 @@ pub(crate) async fn obstacles_now(
     }
     let back = wanted.kubernetes < now.kubernetes;
     let later = wanted
-        .hosts()
+        .nodes
+        .iter()
+        .filter(|node| node.joins() && !node.kind().is_recreatable())
         .filter(|node| now.node(&node.name).is_some())
         .map(|node| downgrade_refusal(site, node, wanted, back));
     let later: Vec<_> = on_nodes(later).await.into_iter().flatten().collect();
@@ -95,7 +97,7 @@ async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, R
 
 const VERSIONS: ScriptFile = script_file!("../../scripts/print-node-kubernetes-versions.sh");
 
-/// Refuses to downgrade a host node, because a downgrade recreates nodes. In a rollback (`back`), a node whose
+/// Refuses to downgrade a node on a server, because a downgrade recreates nodes. In a rollback (`back`), a node whose
 /// version cannot be read is refused too.
 async fn downgrade_refusal(
     site: &Site,

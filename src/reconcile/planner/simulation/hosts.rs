@@ -14,13 +14,13 @@ use super::{
 };
 use crate::ReconcileError;
 use crate::fixture::assert_contains;
-use crate::plan_tests::servers::{file, planned_after};
+use crate::plan_tests::servers::{containers, file, planned_after};
 use crate::planner::fixture::{change, name, set_ca};
 use crate::planner::{after_up, next, preview};
 
 /// The plan for these servers, after the plan `now`. The server N is called sN.
 fn hosts(now: Option<&Plan>, control_plane: &[&str], workers: &[&str]) -> Plan {
-    let text = file("install: host", control_plane, workers);
+    let text = file("", control_plane, workers);
     with_hashed_files(planned_after(now, &text, &[]).unwrap().0)
 }
 
@@ -55,9 +55,9 @@ fn a_server_is_exchanged_from_every_point() {
 
 #[test]
 fn a_container_node_is_converted_from_every_point() {
-    let plan = |now, second| planned_after(now, &file("", &["1", second, "3"], &["4"]), &[]);
-    let (now, _) = plan(None, "2").unwrap();
-    let (wanted, converted) = plan(Some(&now), "2 install: host").unwrap();
+    let now = containers(&["1", "2", "3"], &["4"]);
+    let text = file("", &["1", "2 install: host", "3"], &["4"]);
+    let (wanted, converted) = planned_after(Some(&now), &text, &[]).unwrap();
     let without = with_hashed_files(without_server(&wanted, converted[0]));
     let mut model = changing(&with_hashed_files(now.clone()), without);
     assert_killed_anywhere(&model);

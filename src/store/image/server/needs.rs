@@ -28,9 +28,9 @@ impl Needs {
             parts: BTreeSet::new(),
         };
         let before = now.filter(|now| now.kubernetes != wanted.kubernetes);
-        for node in wanted.hosts() {
-            needs.add(node, &HostPart::for_node(wanted, node));
-            if let Some(before) = before {
+        needs.add_installation_parts(wanted);
+        if let Some(before) = before {
+            for node in wanted.hosts() {
                 needs.add(node, upgrade_parts(node));
                 if node.has_member() && may_patch_etcd(before, wanted) {
                     needs.add(node, &[HostPart::EtcdPatch]);
@@ -60,8 +60,8 @@ impl Needs {
     pub fn before_upgrade(now: &Plan, wanted: &Plan) -> Self {
         let mut needs = Self::of(now, Some(now));
         needs.root |= Self::of(wanted, None).root;
+        needs.add_installation_parts(wanted);
         for node in wanted.hosts() {
-            needs.add(node, &HostPart::for_node(wanted, node));
             needs.add(node, &[HostPart::Kubernetes]);
         }
         needs
@@ -97,6 +97,12 @@ impl Needs {
         Self {
             root: boots,
             parts: all.collect(),
+        }
+    }
+
+    fn add_installation_parts(&mut self, plan: &Plan) {
+        for node in &plan.nodes {
+            self.add(node, &HostPart::for_node(plan, node));
         }
     }
 
@@ -173,8 +179,10 @@ pub fn check_architectures(plan: &Plan, source: Source) -> Result<(), ImageError
         let (what, remedy) = if !node.kind().is_host() {
             (
                 "the image of a container node",
-                "set `install: host`; a dedicated load balancer must be an amd64 server",
+                "remove `architecture` from its entry",
             )
+        } else if !node.joins() {
+            continue;
         } else if node.kind().is_installed_by_regent() && source == Source::Build {
             return Err(ImageError::no_runc(node.architecture));
         } else if plan.addon_archives(node).next().is_some() {

@@ -66,11 +66,12 @@ impl HostPart {
         let kind = node.kind();
         let installs = kind.is_host() && kind.is_installed_by_regent();
         let is_control_plane = kind.is_host() && node.role == NodeRole::ControlPlane;
-        let gets_images = installs && plan.uses_store_images();
+        let runs_pods = installs && node.joins();
+        let gets_images = runs_pods && plan.uses_store_images();
         let parts = [
-            (Self::Kubernetes, installs),
-            (Self::Containerd, installs),
-            (Self::CniPlugins, installs),
+            (Self::Kubernetes, runs_pods),
+            (Self::Containerd, runs_pods),
+            (Self::CniPlugins, runs_pods),
             (Self::Tools, installs),
             (Self::Balancer, installs && node.balances()),
             (Self::Etcd, is_control_plane),

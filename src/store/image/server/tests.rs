@@ -133,7 +133,7 @@ fn what_arm64_cannot_have_is_refused() {
     assert!(refusal(hosts(), Source::Build).contains("`source: upstream`"));
     let mut container = hosts();
     container.nodes[0].install = Install::Container;
-    assert!(refusal(container, Source::Upstream).contains("`install: host`"));
+    assert!(refusal(container, Source::Upstream).contains("`architecture`"));
 }
 
 #[test]

@@ -30,21 +30,27 @@ begin() {
 	mv "$RECORD/input/host.sh" "$NODE_DIR"
 	mv "$RECORD/input/settings" "$RECORD"
 	load_settings
-	claim_directories
+	claim_files
+}
+
+claim_files() {
+	# Next to the tools, an administrator may keep backups or cluster.yaml.
+	claim_state /opt/regent/bin /opt/regent/lib /opt/regent/libexec /opt/regent/loader /etc/regent/balancer /var/log/regent
+	add_missing_directories /var/lib/regent
+	# A dedicated load balancer is no Kubernetes node.
+	[ "$JOINS" = false ] || claim_kubernetes_files
+}
+
+claim_kubernetes_files() {
+	claim_state "$PKI" "$KUBERNETES_DIR/tmp" /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers \
+		/usr/libexec/kubernetes "$CNI_CONF_DIR" "$CNI_BIN_DIR" /run/flannel /etc/regent/patches
+	# On a node without a member, data in etcd's directory is that of another etcd.
+	if [ "$HAS_MEMBER" = true ]; then claim_state "$ETCD_DATA/member"; else add_missing_directories "$ETCD_DATA"; fi
 	for name in admin super-admin kubelet bootstrap-kubelet controller-manager scheduler; do claim "$KUBERNETES_DIR/$name.conf"; done
 	for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do claim "$KUBERNETES_DIR/manifests/$name.yaml"; done
 	# Pods and runtimes create these.
-	for path in /var/lib/regent /usr/lib/modules /run/netns; do add_missing_directories "$path"; done
+	for path in /usr/lib/modules /run/netns; do add_missing_directories "$path"; done
 	claim /run/xtables.lock
-}
-
-claim_directories() {
-	claim_state "$PKI" "$KUBERNETES_DIR/tmp" /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers \
-		/usr/libexec/kubernetes "$CNI_CONF_DIR" "$CNI_BIN_DIR" /run/flannel /etc/regent/balancer /etc/regent/patches /var/log/regent
-	# Next to the tools, an administrator may keep backups or cluster.yaml.
-	claim_state /opt/regent/bin /opt/regent/lib /opt/regent/libexec /opt/regent/loader
-	# On a node without a member, data in etcd's directory is that of another etcd.
-	if [ "$HAS_MEMBER" = true ]; then claim_state "$ETCD_DATA/member"; else add_missing_directories "$ETCD_DATA"; fi
 }
 
 # Prints `containerd` if the server needs the store's, `zstd` if it can unpack that format, `pending` if it has
@@ -140,6 +146,9 @@ step_tools() {
 			write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
 	done
 }
+
+# A dedicated load balancer needs no kernel settings, but keepalived changes some.
+step_network() { remember_network; }
 
 step_kernel() {
 	remember_network

@@ -48,7 +48,8 @@ impl Installation {
             });
         }
         Self {
-            variables: variables(plan, &settings) + &format!("HAS_MEMBER={}\n", node.has_member()),
+            variables: variables(plan, &settings)
+                + &format!("HAS_MEMBER={}\nJOINS={}\n", node.has_member(), node.joins()),
             image: image.clone(),
             parts,
             settings,

@@ -14,7 +14,7 @@ SERVICE_PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/r
 FIRST_DIR=/opt/regent/libexec/first
 PATH=$FIRST_DIR:$PATH:$SERVICE_PATH
 
-# Shared with node.sh, which receives the store's parts into `images`.
+# Shared with transfer.sh, which receives the store's parts into `images`.
 NODE_DIR=/var/lib/regent-node
 RECORD=$NODE_DIR/host
 KUBERNETES_DIR=/etc/kubernetes

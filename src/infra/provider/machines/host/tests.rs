@@ -125,7 +125,7 @@ fn what_others_have_added_stays() {
 fn only_the_node_s_own_directories_are_emptied() {
     for has_member in [false, true] {
         let claimed = Server::new().run(&format!(
-            "PKI=/pki ETCD_DATA=$S/etcd HAS_MEMBER={has_member}; claim_directories; entries state"
+            "PKI=/pki ETCD_DATA=$S/etcd HAS_MEMBER={has_member} JOINS=true; claim_files; entries state"
         ));
         let is_emptied = |path| {
             claimed
@@ -135,6 +135,26 @@ fn only_the_node_s_own_directories_are_emptied() {
         assert!(is_emptied(TOOLS_DIR) && !is_emptied("/opt/regent/backups"));
         assert_eq!(claimed.contains("/etcd/member\n"), has_member);
     }
+}
+
+/// Its server may get containerd or CNI plugins for other purposes.
+#[test]
+fn a_dedicated_load_balancer_claims_nothing_of_kubernetes() {
+    let claimed = Server::new().run("JOINS=false; claim_files; entries state; entries file");
+    assert_contains(&claimed, "/etc/regent/balancer\n");
+    assert!(claimed.lines().all(|path| path.contains("/regent")));
+}
+
+#[test]
+fn down_keeps_the_volumes_of_a_container_that_was_set_aside_before_its_conversion() {
+    let server = Server::new();
+    let remarks = server.run(
+        "disk=node/set-aside-1/upper; mkdir -p $disk/srv; echo precious >$disk/srv/file
+        remove_regent_files() { :; }; uninstall",
+    );
+    assert_contains(&remarks, "stay on the server in");
+    let left = server.run("test ! -e node; cat regent-kept-*/root/srv/file");
+    assert_eq!(left, "precious\n");
 }
 
 /// Only containerd itself can tell whether Docker or nerdctl have containers in it.

@@ -1,14 +1,6 @@
 #!/bin/sh
 # Fragment: removes a node, and reverts what the record lists.
 
-# What regent's commands leave in /var/lib/regent. Backups, volumes, and the state of a regent that runs on this server
-# are there too, and stay.
-REGENT_FILES='configured *.sums images lent pki archive.part data.* .backup.* restore.db renewing signing-since etcd-patch*
-	etcd-before-upgrade manifests-before-upgrade upgraded-binaries settings settings-before kept-during-reset.tar'
-
-# Earlier copies of etcd's data. They stay until the whole cluster is removed.
-SET_ASIDE='before-restore-* etcd-without-log-*'
-
 # Removes the node: its pods, the images that it added, kubeadm's files, etcd's data, and all that regent installed.
 # Volumes, backups, and the server's own packages and containers stay. With `keep-set-aside`, so do the copies of etcd's
 # data that regent has set aside.
@@ -18,13 +10,12 @@ uninstall() {
 	lock
 	[ ! -d "$NODE_DIR/node" ] || fail "this server's node is a container: run \`sh $NODE_DIR/node/node.sh sweep\`"
 	systemctl stop regent-offer.service 2>/dev/null || true
-	[ "${1:-}" = keep-set-aside ] || remove_regent_files "$SET_ASIDE"
-	remove_installation
-	if [ "${1:-}" = keep-set-aside ] && [ -n "$(find "$NODE_DIR" -maxdepth 1 -name 'set-aside-*')" ]; then
-		find "$NODE_DIR" -mindepth 1 -maxdepth 1 ! -name owner ! -name 'set-aside-*' -exec rm -rf {} +
-	else
-		rm -rf "$NODE_DIR"
+	if [ "${1:-}" != keep-set-aside ]; then
+		remove_regent_files "$SET_ASIDE"
+		keep_files_of_set_aside_disks
 	fi
+	remove_installation
+	remove_node_directory "${1:-}"
 }
 
 remove_installation() {

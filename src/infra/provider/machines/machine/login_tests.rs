@@ -17,6 +17,9 @@ use crate::lab::test_server::TestServer;
 use crate::node::{Node, NodeFile};
 use crate::server_checks;
 
+/// A script whose first argument names any program.
+const CALL: &str = r#"set -eu; "$@""#;
+
 /// Many lines, escape codes, a NUL, a line that looks like an SSH server's, and no final newline, on both streams.
 const NOISE: &str = r"seq 1500
 printf 'SSH-2.0-fake\n\033[1;32mWelcome\033[0m\r\000\377 no newline'
@@ -145,13 +148,15 @@ impl Setup {
             let data: Vec<_> = (0..=255).cycle().take(size).collect();
             let write = |mut stdin: ChildStdin| stdin.write_all(&data);
             machine
-                .send("uploading", &["tee", path.as_str()], write)
+                .send(CALL, "uploading", &["dd", &format!("of={path}")], write)
                 .unwrap();
             assert!(fs::read(&path).unwrap() == data);
-            assert_eq!(machine.call("asking", "id -u").unwrap(), "0\n");
+            assert_eq!(machine.call(CALL, "asking", "id -u").unwrap(), "0\n");
         }
         let failing = ["eval", "echo disk full >&2; exit 1"];
-        let failed = machine.send("uploading", &failing, |_| Ok(())).unwrap_err();
+        let failed = machine
+            .send(CALL, "uploading", &failing, |_| Ok(()))
+            .unwrap_err();
         assert_eq!(failed.to_string(), "uploading on server: disk full");
     }
 
@@ -350,7 +355,9 @@ async fn a_failed_login_reports_its_cause_and_no_noise() {
         setup.script("true").await.unwrap_err(),
         format!("guest@server: {cause}")
     );
-    let upload = setup.machine().send("uploading", &["true"], |_| Ok(()));
+    let upload = setup
+        .machine()
+        .send(CALL, "uploading", &["true"], |_| Ok(()));
     assert_eq!(
         chain(&upload.unwrap_err()),
         format!("cannot log in to server by SSH: {cause}")
@@ -383,8 +390,8 @@ async fn root_s_own_kubeconfig_is_ignored() {
     assert_eq!(setup.node().script(files).run().await.unwrap(), expected);
     assert_eq!(setup.script(files).await.unwrap(), expected);
     let (machine, call) = (setup.machine(), quoted(["eval", files]));
-    assert_eq!(machine.call("asking", &call).unwrap(), expected);
+    assert_eq!(machine.call(CALL, "asking", &call).unwrap(), expected);
     let failing = format!("{files} >&2; exit 1");
-    let upload = machine.send("uploading", &["eval", &failing], |_| Ok(()));
+    let upload = machine.send(CALL, "uploading", &["eval", &failing], |_| Ok(()));
     assert!(upload.unwrap_err().to_string().ends_with(expected.trim()));
 }

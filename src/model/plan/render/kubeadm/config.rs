@@ -179,7 +179,8 @@ pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
 
 /// Returns the patch directory. An adopted node is already patched, and has no files from regent.
 fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
-    (!plan.patches.is_empty() && !node.adopted).then_some(Patches { directory: PATCHES })
+    (!plan.patches.is_empty() && node.kind().is_installed_by_regent())
+        .then_some(Patches { directory: PATCHES })
 }
 
 /// Returns kubeadm's timeouts, which default to 4 and 5 minutes. For containers they are several times what a healthy
