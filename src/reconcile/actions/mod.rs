@@ -37,5 +37,6 @@ pub(super) mod server_defaults;
 pub(super) mod serving;
 pub(super) mod setup;
 pub(crate) mod shell;
+mod three_way;
 pub(super) mod twin;
 mod worker_joins;

@@ -1,10 +1,12 @@
-//! A three-way merge that upgrades a static pod and keeps its owner's edits.
+//! Upgrades a static pod, and keeps its owner's edits.
 //!
 //! kubeadm's own upgrade rewrites the manifest and drops manual edits. Here the old and the new kubeadm each render the
-//! pod, and only the differences between the two are applied to the node's manifest.
+//! pod, and the two are [merged](three_way) into the node's manifest.
 
 use regent_store::image::{EtcdVersion, PatchImage};
-use serde_json::{Map, Value};
+use serde_json::Value;
+
+use crate::actions::three_way::{self, Winner};
 
 const IMAGE: &str = "/spec/containers/0/image";
 
@@ -24,7 +26,7 @@ impl Versions<'_> {
     /// registry the old one came from. Merging the result again changes nothing.
     pub(super) fn merged(self) -> Value {
         let Self { before, own, after } = self;
-        let mut pod = merge(Some(before), Some(own), Some(after)).unwrap_or_default();
+        let mut pod = three_way::merge(before, own, after, Winner::Owner);
         if let (Some(merged), Some(next)) = (pod.pointer_mut(IMAGE), after.pointer(IMAGE))
             && tag(image(own)) != tag(image(after))
         {
@@ -80,45 +82,6 @@ pub(in crate::actions) fn command(pod: &Value) -> impl Iterator<Item = &str> {
     let words = lists.into_iter().flatten().flatten();
     let words = words.filter_map(Value::as_str);
     words.filter(|word| !word.contains("$("))
-}
-
-/// Merges one value. None stands for an absent value.
-fn merge(before: Option<&Value>, own: Option<&Value>, after: Option<&Value>) -> Option<Value> {
-    use Value::{Array, Object};
-    match (before, own, after) {
-        _ if own == before => after.cloned(),
-        (Some(Object(before)), Some(Object(own)), Some(Object(after))) => {
-            let new = after.keys().filter(|key| !own.contains_key(*key));
-            let fields = own.keys().chain(new).filter_map(|key| {
-                let value = merge(before.get(key), own.get(key), after.get(key))?;
-                Some((key.clone(), value))
-            });
-            Some(fields.collect::<Map<_, _>>().into())
-        }
-        (Some(Array(before)), Some(Array(own)), Some(Array(after))) => {
-            let there = own.iter().map(|item| (Some(item), named(after, item)));
-            let new = after.iter().filter(|item| named(own, item).is_none());
-            let items = there.chain(new.map(|item| (None, Some(item))));
-            let merged = |(own, after): (Option<&Value>, Option<&Value>)| {
-                merge(named(before, own.or(after)?), own, after)
-            };
-            Some(items.filter_map(merged).collect())
-        }
-        _ => own.cloned(),
-    }
-}
-
-/// Finds the list item that corresponds to `item`: flags match up to `=`, and containers, volumes and ports by `name`.
-pub(in crate::actions) fn named<'a>(list: &'a [Value], item: &Value) -> Option<&'a Value> {
-    fn name(item: &Value) -> Option<&str> {
-        match item {
-            Value::String(flag) => flag.split('=').next(),
-            _ => item["name"].as_str(),
-        }
-    }
-    let has_same_name = |other: &&Value| name(item).is_some() && name(other) == name(item);
-    let same = list.iter().find(|other| *other == item);
-    same.or_else(|| list.iter().find(has_same_name))
 }
 
 #[cfg(test)]

@@ -7,46 +7,13 @@ use std::collections::BTreeMap;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent_model::config::parse_flag;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use crate::actions::in_place::merge::named;
+use crate::actions::three_way::{self, Winner};
 
 /// Returns `own` with everything that differs between `before` and `after`. Applying it again changes nothing.
 pub(super) fn apply(before: &Value, own: &Value, after: &Value) -> Value {
-    changed(Some(before), Some(own), Some(after)).unwrap_or_default()
-}
-
-/// Changes one value. None stands for an absent value.
-fn changed(before: Option<&Value>, own: Option<&Value>, after: Option<&Value>) -> Option<Value> {
-    use Value::{Array, Object};
-    match (before, own, after) {
-        _ if before == after => own.cloned(),
-        (None | Some(Object(_)), Some(Object(own)), None | Some(Object(_))) => {
-            let new = after.and_then(Value::as_object).into_iter();
-            let new = new.flat_map(Map::keys);
-            let keys = own.keys().chain(new.filter(|key| !own.contains_key(*key)));
-            let fields = keys.filter_map(|key| {
-                let [before, after] = [before, after].map(|it| it?.get(key));
-                Some((key.clone(), changed(before, own.get(key), after)?))
-            });
-            let fields: Map<_, _> = fields.collect();
-            (after.is_some() || !fields.is_empty()).then(|| fields.into())
-        }
-        (None | Some(Array(_)), Some(Array(own)), None | Some(Array(_))) => {
-            let [old, new] =
-                [before, after].map(|it| it.and_then(Value::as_array).map_or(&[][..], |it| it));
-            let kept = own
-                .iter()
-                .filter_map(|item| match (named(old, item), named(new, item)) {
-                    (Some(_), None) => None,
-                    (old, new) => changed(old, Some(item), new),
-                });
-            let is_added = |item: &&Value| named(own, item).is_none() && !old.contains(item);
-            let items: Vec<_> = kept.chain(new.iter().filter(is_added).cloned()).collect();
-            (after.is_some() || !items.is_empty()).then(|| items.into())
-        }
-        _ => after.cloned(),
-    }
+    three_way::merge(before, own, after, Winner::Rendering)
 }
 
 /// Like [`apply`], for a static pod. A new mount replaces an earlier one at the same path.
