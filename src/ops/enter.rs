@@ -263,7 +263,7 @@ mod tests {
     use super::*;
     use crate::fixture;
 
-    /// A node recreated at the old version would not start with a flag of the new one. `sort` stands in for etcd.
+    /// A node at the old version would not start with a flag of the new one. `sort` stands in for etcd.
     #[test]
     fn an_upgrade_refuses_flags_that_the_old_version_rejects() {
         let state = &*TempDir::new();

@@ -100,7 +100,7 @@ fn impossible_changes(
         let settled = match change.kind {
             ChangeKind::Version | ChangeKind::Encryption => recorded.is_none(),
             ChangeKind::Endpoint | ChangeKind::NodeCount => false,
-            // Without a recorded plan, regent cannot tell which nodes to recreate for such a change.
+            // Without a recorded plan, regent cannot tell what the nodes have now.
             ChangeKind::Timers | ChangeKind::NodeSize | ChangeKind::ComponentSettings
                 if recorded.is_none() =>
             {
@@ -149,23 +149,35 @@ pub(super) async fn reconcile_to_plan(run: &Reconciler<'_>) -> Result<Outcome, R
     Ok(outcome)
 }
 
+/// Reconciles the site only until its state `is_enough`.
+pub(super) async fn reconcile_until(
+    run: &Reconciler<'_>,
+    is_enough: impl Fn(&ObservedState) -> bool,
+) -> Result<Outcome, ReconcileError> {
+    let (site, target) = (run.site, Until(run, is_enough));
+    let services = lab_services::ensure(site).await?;
+    match Box::pin(drive(&site.plan, recorded(site)?.as_ref(), &target)).await? {
+        Outcome::Unchanged => Ok(services),
+        changed => Ok(changed),
+    }
+}
+
 /// Reconciles the site only until its API answers.
 pub(super) async fn reconcile_until_api_answers(
     run: &Reconciler<'_>,
-    recorded: Option<&Plan>,
 ) -> Result<Outcome, ReconcileError> {
-    Box::pin(drive(&run.site.plan, recorded, &UntilApiAnswers(run))).await
+    reconcile_until(run, |observed| observed.api.observation().is_some()).await
 }
 
-struct UntilApiAnswers<'a>(&'a Reconciler<'a>);
+struct Until<'a, F>(&'a Reconciler<'a>, F);
 
-impl ReconcileTarget for UntilApiAnswers<'_> {
+impl<F: Fn(&ObservedState) -> bool> ReconcileTarget for Until<'_, F> {
     fn begun(&self) -> ReconcileProgress {
         self.0.begun()
     }
 
     fn is_enough(&self, observed: &ObservedState) -> bool {
-        observed.api.observation().is_some()
+        self.1(observed)
     }
 
     async fn observe(&self) -> Result<ObservedState, ReconcileError> {

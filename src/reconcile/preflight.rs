@@ -30,7 +30,7 @@ use regent_model::plan::{NodeKind, NodePlan, Plan};
 
 use crate::actions::setup;
 use crate::lookup::{connect_api, domains};
-use crate::operations::{recreation, upgrade};
+use crate::operations::{etcd_quota, recreation, upgrade};
 use crate::{ReconcileError, Refusal};
 use scope::Scope;
 
@@ -137,9 +137,10 @@ async fn check_plan(site: &Site, request: &Request<'_>) -> Vec<Refusal> {
         return Vec::new();
     };
     let wanted = request.wanted;
-    let recreated = recreation::others(Some(&now), wanted);
+    let resized = recreation::resized(Some(&now), wanted);
     let mut refusals = upgrade::obstacles_now(site, &now, wanted, request.removed_apis).await;
-    refusals.extend(recreation::only_copy(&recreated, wanted));
+    refusals.extend(recreation::only_copy(&resized, wanted));
+    refusals.extend(etcd_quota::check(site, wanted).await);
     refusals.extend(nothing_to_renew(wanted).filter(|_| request.renewal));
     refusals
 }

@@ -92,7 +92,8 @@ capabilities! {
         KilledOperations, Real, "Operations resume after kills, also with etcd's leader", "A seeded sample.";
         EveryFailpoint, Real, "The same at every failpoint";
         Migration, Real, "Migration from one control-plane node to three, under load";
-        Scaling, Real, "Recreating nodes for a new setting";
+        NewSettings, Real, "Changing the flags of a running cluster", "In a lab of virtual machines, it has not run.";
+        FullEtcd, Real, "Raising the quota of a full etcd";
         Timers, Real, "Changing the timers of a running cluster", "A restart of the API servers [can fail a request](tuning.md#planned-removal-of-a-control-plane-node) of a client that never resends.";
         Replacement, Real, "`replace`";
         Preflight, Real, "The preflight and the data check";

@@ -76,7 +76,7 @@ pub fn first_steps() -> Vec<Journey> {
             Ci(safety::preflight_protects_workloads, Preflight, Replacement),
             Ci(quorum::one_of_two_members_is_lost, LostQuorum),
             Ci(backup::a_backup_recreates_the_cluster, Backups),
-            Ci(settings::a_new_flag_recreates_the_control_plane, Scaling),
+            Ci(settings::a_new_flag_reaches_the_control_plane_in_place, NewSettings),
         },
     ]
 }
@@ -84,7 +84,7 @@ pub fn first_steps() -> Vec<Journey> {
 /// Damage, losses, kills and changes.
 pub fn recovery() -> Vec<Journey> {
     vec![
-        journey! { "default", 9 minutes, Independent,
+        journey! { "default", 12 minutes, Independent,
             Fixture(basics::the_default_cluster_comes_up),
             Ci(basics::everyday_commands_see_the_cluster),
             Ci(basics::a_support_archive_has_logs_but_no_secret),
@@ -114,6 +114,7 @@ pub fn recovery() -> Vec<Journey> {
             Long(recovery::status_from_before_a_power_cut_is_not_trusted),
             Long(recovery::a_killed_node_comes_back),
             Long(recovery::etcd_recovers_from_a_full_database),
+            Long(recovery::a_full_etcd_gets_a_larger_quota, FullEtcd),
             Ci(keys::old_tokens_outlive_a_key_rotation, TokenKey),
         },
         journey! { "commands", 5 minutes, Independent,
@@ -147,7 +148,7 @@ pub fn recovery() -> Vec<Journey> {
             Ci(settings::every_setting_has_taken_effect, Settings),
             Ci(external_etcd::a_load_balancer_and_a_node_of_etcd_are_lost, TwoBalancers),
             Long(external_etcd::etcd_nodes_are_repaired),
-            Long(external_etcd::a_lab_with_etcd_nodes_gets_new_timers),
+            Long(external_etcd::a_lab_with_etcd_nodes_gets_new_timers_and_flags),
             Release(external_etcd::etcd_nodes_get_a_new_authority),
         },
         journey! { "own-etcd", 1 minutes, Sequential,
@@ -289,10 +290,13 @@ pub fn features() -> Vec<Journey> {
             Long(peer::serving_certificates_follow_a_ca_rotation),
             Long(peer::new_masters_lack_the_label_that_their_peer_lacks),
         },
-        journey! { "stopped", 1 minutes, Sequential,
+        journey! { "stopped", 4 minutes, Sequential,
             Fixture(stop_and_start::one_master_comes_up_alone),
+            Long(settings::the_only_master_gets_new_settings_in_place),
             Long(stop_and_start::a_lab_stops_and_starts),
             Long(stop_and_start::a_lab_starts_after_a_reboot_of_the_host, HostReboot),
+            Long(settings::new_settings_outlive_restarts_and_reach_later_nodes),
+            Release(settings::a_running_cluster_starts_to_encrypt_its_secrets),
         },
         journey! { "workloads", 2 minutes, Sequential,
             Fixture(workload_impact::two_workers_come_up),

@@ -11,7 +11,7 @@ use rcgen::{
 use crate::harness::bare_lab::holder;
 use crate::harness::prelude::*;
 use crate::harness::store;
-use crate::scenarios::settings::with_other_settings;
+use crate::scenarios::settings::{node_uids, with_other_settings};
 
 const THREE_MEMBERS: &str = "etcd: {external: {count: 3}}\n";
 
@@ -59,17 +59,19 @@ pub fn etcd_nodes_are_repaired(lab: &Lab) -> Result {
 }
 
 /// The lab's nodes are not recreated.
-pub fn a_lab_with_etcd_nodes_gets_new_timers(lab: &Lab) -> Result {
-    let uids = || lab.get("nodes", ".items[*].metadata.uid");
-    let before = uids()?;
+pub fn a_lab_with_etcd_nodes_gets_new_timers_and_flags(lab: &Lab) -> Result {
+    let boot = || lab.ssh("e3", "cut -d ' ' -f 22 /proc/1/stat");
+    let before = (node_uids(lab)?, boot()?);
     lab.edit("tuning: kubeadm-docs", "tuning: fastest")?;
+    lab.edit("snapshot-count: \"5000\"", "snapshot-count: \"6000\"")?;
     lab.up_changes_it()?;
     lab.ssh("e3", "pgrep --full '^etcd .*--election-timeout=250'")?;
+    lab.ssh("e3", "pgrep --full '^etcd .*--snapshot-count=6000'")?;
     lab.ssh(
         "m2",
         "grep -x 'nodeLeaseDurationSeconds: 20' /var/lib/kubelet/config.yaml",
     )?;
-    equal(uids()?, before)?;
+    equal((node_uids(lab)?, boot()?), before)?;
     lab.is_unchanged()
 }
 

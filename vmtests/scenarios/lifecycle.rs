@@ -77,7 +77,7 @@ pub fn the_control_plane_grows_to_five_and_shrinks(lab: &Lab) -> Result {
     Ok(())
 }
 
-/// After a Debian package is added to the node image, nodes stay unchanged until `up --renew`. The recreated nodes also get
+/// After a Debian package is added to the node image, nodes stay unchanged until `up --renew`. The control plane also gets
 /// a new flag, and the worker more memory.
 pub fn every_node_is_recreated_under_load(lab: &Lab) -> Result {
     let mut lock: Value = include_str!("../../regent.lock").parse()?;

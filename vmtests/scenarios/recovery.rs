@@ -1,6 +1,7 @@
 //! Damages nodes of the default cluster by hand, and checks that one `up` repairs them without data loss.
 
 use crate::harness::prelude::*;
+use crate::scenarios::settings::node_uids;
 
 /// Makes a node's API server certificate expire in ten days.
 pub const SOON: &str = "
@@ -182,16 +183,17 @@ pub fn kubelet_returns_after_a_killed_repair(lab: &Lab) -> Result {
     lab.run("up").map(drop)
 }
 
-/// Writes fail, `status` names the alarm, and `etcd defrag` clears it.
-pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
-    /// Raises the NOSPACE alarm, as etcd does when its quota is exhausted. etcd then rejects all writes.
-    const RAISE: &str = r#"
+/// Raises the NOSPACE alarm, as etcd does when its quota is exhausted. etcd then rejects all writes.
+pub const RAISE_ALARM: &str = r#"
 cd /etc/kubernetes/pki/etcd
 ask() { curl -sS --fail --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key "https://127.0.0.1:2379/v3/maintenance/$1" -d "$2"; }
 member=$(ask status '{}' | sed 's/.*"member_id":"\([0-9]*\)".*/\1/')
 ask alarm '{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "'"$member"'"}'
 "#;
-    lab.ssh("m1", RAISE)?;
+
+/// Writes fail, `status` names the alarm, and `etcd defrag` clears it.
+pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
+    lab.ssh("m1", RAISE_ALARM)?;
     lab.refuses(
         "kubectl create configmap full --request-timeout=5s",
         1,
@@ -200,4 +202,34 @@ ask alarm '{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "'"$member"'"}
     contains_all(lab.run("status")?, &["NOSPACE", " etcd defrag`"])?;
     contains(lab.run("etcd defrag")?, "1 alarm cleared")?;
     lab.store("full")
+}
+
+/// Live keys fill a small quota, so that defragmenting would free nothing. The runbook then says to raise the quota.
+pub fn a_full_etcd_gets_a_larger_quota(lab: &Lab) -> Result {
+    const FILL: &str = "cd /etc/kubernetes/pki/etcd
+        for key in $(seq 100); do
+            head -c 1000000 /dev/zero | tr '\\0' x |
+                etcdctl --cacert ca.crt --cert peer.crt --key peer.key put /filler/$key 2>&1 || break
+        done";
+    let before = node_uids(lab)?;
+    lab.append("kubeadm: {extraArgs: {etcd: {quota-backend-bytes: \"40000000\"}}}")?;
+    lab.run("up")?;
+    contains(lab.ssh("m1", FILL)?, "database space exceeded")?;
+    eventually(|| contains(lab.run("status")?, "NOSPACE"))?;
+    lab.edit_into("small.yaml", "40000000", "20000000")?;
+    lab.refuses("-f small.yaml up", FAILED, &["does not fit"])?;
+    lab.edit("40000000", "400000000")?;
+    lab.up_changes_it()?;
+    lab.store("after-the-alarm")?;
+    for node in ["m1", "m2", "m3"] {
+        lab.ssh(
+            node,
+            "pgrep --full '^etcd .*--quota-backend-bytes=400000000'",
+        )?;
+    }
+    let stored = lab.run("kubectl -n kube-system get configmap kubeadm-config -o=yaml")?;
+    contains(stored, "400000000")?;
+    equal(node_uids(lab)?, before)?;
+    lab.is_healthy()?;
+    lab.is_unchanged()
 }

@@ -2,6 +2,7 @@
 
 use crate::harness::images::Images;
 use crate::harness::prelude::*;
+use crate::scenarios::recovery::RAISE_ALARM;
 
 /// The load balancer tuning from kubeadm's guide, other address ranges, interdependent manifests, flags, patches and images.
 const SETTINGS: &str = r#"controlPlane: {count: 2, labels: {disk: ssd}, taints: ['dedicated=etcd:PreferNoSchedule']}
@@ -180,14 +181,21 @@ pub fn a_removed_flag_leaves_every_api_server(lab: &Lab) -> Result {
 /// The line that gives the API servers a flag.
 pub const FLAG: &str = "kubeadm: {extraArgs: {apiServer: {profiling: \"false\"}}}";
 
-/// The nodes are recreated one by one, as in an upgrade by new nodes. An unknown flag is refused up front.
-pub fn a_new_flag_recreates_the_control_plane(lab: &Lab) -> Result {
+/// What differs once a Node has been recreated.
+pub fn node_uids(lab: &Lab) -> Result<String> {
+    lab.get("nodes", ".items[*].metadata.uid")
+}
+
+/// An unknown flag is refused up front.
+pub fn a_new_flag_reaches_the_control_plane_in_place(lab: &Lab) -> Result {
+    let before = node_uids(lab)?;
     lab.store("before-the-flag")?;
     lab.append(&FLAG.replace("profiling", "profilling"))?;
     lab.refuses("up", USAGE, &["apiServer: unknown flag: --profilling"])?;
     lab.edit("profilling", "profiling")?;
     lab.run("up")?;
     has_the_flag(lab)?;
+    equal(node_uids(lab)?, before)?;
     lab.is_healthy()?;
     lab.has_stored("before-the-flag")
 }
@@ -212,4 +220,79 @@ pub fn labels_and_names_reach_a_running_cluster(lab: &Lab) -> Result {
     lab.run("up")?;
     equal(marks()?.trim(), "")?;
     equal(started()?, before)
+}
+
+/// A setting of each kind, and a file that a flag names.
+const NEW_SETTINGS: &str = r#"kubeadm:
+  extraArgs:
+    apiServer: {audit-policy-file: /etc/kubernetes/audit.yaml, audit-log-path: "-"}
+    etcd: {quota-backend-bytes: "4294967296"}
+    kubelet: {node-status-max-images: "7"}
+  kubeletConfig: {maxPods: 77}
+  files:
+  - {path: /etc/kubernetes/audit.yaml, content: "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: None}]"}
+"#;
+
+/// The processes of a node run with [`NEW_SETTINGS`].
+#[track_caller]
+fn runs_with_new_settings(lab: &Lab, node: &str) -> Result {
+    let mut flags = vec!["--node-status-max-images=7"];
+    if node.starts_with('m') {
+        flags.extend(["--audit-policy-file=", "--quota-backend-bytes=4294967296"]);
+    }
+    contains_all(lab.ssh(node, "ps -eww -o args")?, &flags)?;
+    equal(
+        lab.get(&format!("node {node}"), ".status.capacity.pods")?,
+        "77",
+    )
+}
+
+/// etcd refuses writes meanwhile. A flag with which the API server exits is taken back.
+pub fn the_only_master_gets_new_settings_in_place(lab: &Lab) -> Result {
+    let before = node_uids(lab)?;
+    lab.store("before-the-settings")?;
+    lab.ssh("m1", RAISE_ALARM)?;
+    lab.append(NEW_SETTINGS)?;
+    lab.up_changes_it()?;
+    runs_with_new_settings(lab, "m1")?;
+    lab.edit_into(
+        "broken.yaml",
+        "audit-log-path: \"-\"",
+        "storage-backend: nothing",
+    )?;
+    lab.refuses(
+        "-f broken.yaml up",
+        FAILED,
+        &["back at its previous settings"],
+    )?;
+    lab.run("rollback")?;
+    lab.is_unchanged()?;
+    equal(node_uids(lab)?, before)?;
+    lab.has_stored("before-the-settings")
+}
+
+/// The steps before this one have stopped the lab, and cut its power.
+pub fn new_settings_outlive_restarts_and_reach_later_nodes(lab: &Lab) -> Result {
+    runs_with_new_settings(lab, "m1")?;
+    lab.write(&(nodes(1, 0) + NEW_SETTINGS))?;
+    lab.run("snapshot save changed")?;
+    lab.run("snapshot restore changed")?;
+    runs_with_new_settings(lab, "m1")?;
+    lab.is_unchanged()?;
+    lab.write(&(nodes(2, 1) + NEW_SETTINGS))?;
+    lacks(lab.run("up --dry-run")?, "new settings")?;
+    lab.run("up")?;
+    runs_with_new_settings(lab, "m2").and(runs_with_new_settings(lab, "w1"))
+}
+
+pub fn a_running_cluster_starts_to_encrypt_its_secrets(lab: &Lab) -> Result {
+    const STORED: &str = "cd /etc/kubernetes/pki/etcd
+        etcdctl --cacert ca.crt --cert peer.crt --key peer.key get /registry/secrets/default/early --print-value-only | head -c 26";
+    let before = node_uids(lab)?;
+    lab.run("kubectl create secret generic early --from-literal=word=plain")?;
+    lab.append("encryption: {secrets: secretbox}")?;
+    lab.run("up")?;
+    equal(lab.ssh("m1", STORED)?, "k8s:enc:secretbox:v1:key1:")?;
+    equal(lab.get("secret early", ".data.word")?, "cGxhaW4=")?;
+    equal(node_uids(lab)?, before)
 }

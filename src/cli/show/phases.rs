@@ -63,6 +63,8 @@ const PHASES: [(&str, &[&str]); 13] = [
             "configuration",
             "kubelet access",
             "reconfigure",
+            "reconfigure etcd",
+            "clear alarm",
             "add-ons",
             "labels",
             "manifests",

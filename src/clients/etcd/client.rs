@@ -259,15 +259,16 @@ impl Client {
             .await
     }
 
-    /// Disarms every alarm of every member, and returns their number.
+    /// Disarms the NOSPACE alarm of every member, and returns their number. An alarm for corrupt data stays.
     ///
     /// # Errors
     /// When the cluster refuses, or has no quorum.
-    pub async fn disarm(&self, at: SocketAddr) -> Result<usize> {
+    pub async fn disarm_no_space(&self, at: SocketAddr) -> Result<usize> {
         let path = "/v3/maintenance/alarm";
-        let alarms = self
+        let mut alarms = self
             .ask(at, path, json!({ "action": "GET" }), wire::alarms)
             .await?;
+        alarms.retain(|(_, alarm)| alarm == super::NO_SPACE);
         for (member, alarm) in &alarms {
             let body =
                 json!({ "action": "DEACTIVATE", "memberID": member.to_string(), "alarm": alarm });

@@ -22,6 +22,9 @@ pub const PORT: u16 = regent_model::config::layout::ETCD_PORT;
 /// etcd's port for peers.
 pub const PEER_PORT: u16 = regent_model::config::layout::ETCD_PEER_PORT;
 
+/// The alarm that etcd raises at its quota. It then refuses all writes.
+pub const NO_SPACE: &str = "NOSPACE";
+
 /// Returns the range of all keys below a path, which has no slash at its end.
 pub fn below(path: &str) -> [String; 2] {
     // `0` follows `/` in ASCII, so it ends the range.

@@ -115,8 +115,7 @@ section! {
         certificates "certificates": CertificateMode = CertificateMode::Upload, word();
         /// Encryption at rest. You can enable it on a running cluster, but you cannot disable it again.
         encryption "encryption": EncryptionSpec = EncryptionSpec::defaults(), nested();
-        /// Extra kubeadm settings. A change reaches the affected nodes one at a time: host nodes and adopted nodes
-        /// change in place, and all others are recreated.
+        /// Extra kubeadm settings. A change reaches the affected nodes one at a time, and recreates none.
         kubeadm "kubeadm": KubeadmSpec = KubeadmSpec::defaults(), nested();
         /// Image archives to load on every node: tar files from `docker save` or with an OCI layout, relative to this
         /// file. `regent up` loads new archives, and loads all of them on new nodes.

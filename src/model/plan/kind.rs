@@ -75,8 +75,8 @@ impl NodePlan {
         NodeKind::of(self.machine.is_some(), self.adopted, self.install)
     }
 
-    /// Whether the node gets a new version or new settings while it stays, and not by being recreated.
-    pub fn changes_in_place(&self) -> bool {
+    /// Whether the node gets a new version while it stays, whatever `upgrade.strategy` says.
+    pub fn upgrades_in_place(&self) -> bool {
         self.in_place || !self.kind().is_recreatable()
     }
 
@@ -125,7 +125,7 @@ impl Plan {
     /// Whether nodes are upgraded in place. One strategy holds for all, because the control plane must come first.
     pub fn upgrades_in_place(&self) -> bool {
         self.upgrade == UpgradeStrategy::InPlace
-            || self.nodes.iter().any(NodePlan::changes_in_place)
+            || self.nodes.iter().any(NodePlan::upgrades_in_place)
     }
 
     /// Returns the Kubernetes nodes that are servers themselves: those that regent installed, and adopted ones.

@@ -23,16 +23,6 @@ pub struct ComponentSettings {
     pub timers: Option<Timers>,
 }
 
-impl ComponentSettings {
-    /// Returns these settings with the timers of `other`.
-    pub fn with_timers_of(&self, other: &Self) -> Self {
-        Self {
-            timers: other.timers,
-            ..self.clone()
-        }
-    }
-}
-
 impl Plan {
     /// Returns the settings that this plan gives a node.
     pub fn component_settings(&self, node: &NodePlan) -> ComponentSettings {
@@ -63,7 +53,7 @@ impl Plan {
     }
 
     /// Returns the fingerprint of the flags, volumes and patches (`kubeadm:`) of a node's components. A node is
-    /// recreated or reconfigured if it changes.
+    /// reconfigured if it changes.
     pub fn settings(&self, node: &NodePlan) -> String {
         let flags = &self.extra_args;
         // Each component with the prefix of its patch names.
@@ -87,7 +77,7 @@ impl Plan {
         let volumes = &self.custom.volumes;
         let has_volumes = node.role == NodeRole::ControlPlane && !volumes.is_empty();
         let inputs = inputs.chain(has_volumes.then(|| json!(volumes)));
-        // A node that changes in place gets new files in its turn, and keeps the old ones if it does not come up.
+        // A file may replace one of a server's own, so a host node gets it in its turn, with a way back.
         let files: Vec<_> = self.custom.files_of(node).collect();
         let has_files = (node.in_place || node.kind().is_host()) && !files.is_empty();
         let inputs = inputs.chain(has_files.then(|| json!(files)));
@@ -97,7 +87,7 @@ impl Plan {
         digits
     }
 
-    /// Returns the fingerprint with which a node was created, computing it for old records that lack one.
+    /// Returns the fingerprint of the settings that a node has, computing it for old records that lack one.
     pub fn settings_on(&self, node: &NodePlan) -> String {
         match node.settings.is_empty() {
             true => self.settings(node),
@@ -113,7 +103,7 @@ mod tests {
     use crate::config::{ClusterSpec, Driver, ExtraArgs};
     use crate::plan::derive::{self, ReferencedFiles};
 
-    /// Nodes that do not run the component are not recreated.
+    /// Nodes that do not run the component are not reconfigured.
     #[test]
     fn settings_affect_only_nodes_that_run_the_component() {
         let plan = |change: fn(&mut ExtraArgs), patch: &str| {

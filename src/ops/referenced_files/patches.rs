@@ -119,7 +119,7 @@ fn check(kind: Kind, text: &str) -> Result<String, (usize, String)> {
                 let lines = text.lines().map(str::trim);
                 lines.filter(|line| !matches!(*line, "" | "---")).count()
             };
-            // kubeadm skips empty documents itself, and changing the text would recreate nodes.
+            // kubeadm skips empty documents itself, and changing the text would reconfigure nodes.
             match line_count(&kept) == line_count(text) {
                 true => text.to_owned(),
                 false => kept,

@@ -23,7 +23,7 @@ use regent_model::wait;
 use crate::ReconcileError;
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{
-    control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd,
+    control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd, host,
     node_settings, renew, shell,
 };
 use crate::lookup::{
@@ -282,6 +282,7 @@ pub(crate) async fn join(
     }
     external_etcd::copy_client_credentials(site, plan).await?;
     encryption::copy(site, plan).await?;
+    write_withheld_files(site, plan).await?;
     let mut first = kubeadm::write(DISCOVERY, &discovery(&site.plan, &secrets.ca)?);
     if plan.has_member() {
         first.push_str(etcd_data::WITHOUT_LOG);
@@ -328,6 +329,19 @@ pub(crate) async fn join(
         api: (plan.role == NodeRole::ControlPlane && !use_endpoint).then_some(plan.address),
     };
     kubeadm::run_after(site, node, &first, run).await
+}
+
+/// Writes the new `kubeadm.files` that a recorded node would get only with its new settings. It joins with those now.
+async fn write_withheld_files(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    let files = site.plan.custom.files_of(node);
+    let withheld: Vec<_> = files
+        .filter(|file| node.files.iter().all(|own| own.path != file.path))
+        .map(|file| node_file(&file.path, file.mode, file.content.clone().into()))
+        .collect();
+    match withheld.is_empty() || !node.kind().is_installed_by_regent() {
+        true => Ok(()),
+        false => host::push(site, &node.name, &withheld).await,
+    }
 }
 
 /// A PKI file with the mode that kubeadm gives it: only root can read a key.

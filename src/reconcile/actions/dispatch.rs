@@ -14,6 +14,7 @@ use regent_store::image::NodeImage;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::actions::force_new_cluster::Survivor;
+use crate::actions::reconfigure::Part;
 use crate::actions::worker_joins::WorkerJoins;
 use crate::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
@@ -27,7 +28,7 @@ use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::{OpenedBackup, history};
-use crate::operations::{rotate, upgrade};
+use crate::operations::{etcd_quota, rotate, upgrade};
 use crate::{Action, Check, ReconcileError, lookup, preflight};
 
 /// Observes a site and performs actions on it. Holds the state that the actions of one run share.
@@ -192,6 +193,13 @@ impl<'a> Reconciler<'a> {
             let without = site.without_nodes(std::slice::from_ref(node));
             return Reconciler::new(&without, self.image).remove(node).await;
         }
+        if site
+            .lab
+            .with_record(|record| record.reconfiguring.contains_key(node))
+        {
+            let settings = site.plan.component_settings(lookup::planned(site, node)?);
+            site.lab.may_have_settings(node, &settings)?;
+        }
         let secrets = self.join_secrets(site).await?;
         if !self.worker_joins.has(node) {
             node_settings::inherit(site, node).await?;
@@ -325,8 +333,12 @@ impl<'a> Reconciler<'a> {
                 Box::pin(upgrade).await
             }
             Action::Reconfigure(node) => {
-                Box::pin(reconfigure::reconfigure(site, self.image, node)).await
+                Box::pin(reconfigure::reconfigure(site, self.image, node, Part::All)).await
             }
+            Action::ReconfigureEtcd(node) => {
+                Box::pin(reconfigure::reconfigure(site, self.image, node, Part::Etcd)).await
+            }
+            Action::ClearAlarm => etcd_quota::clear_alarm(site).await,
             Action::Addons => addons::upgrade(site, self.image, &connect_api(site).await?).await,
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,
             Action::FoundEtcd(node) => external_etcd::bootstrap(site, node).await,

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::actions::dispatch::Reconciler;
 use crate::actions::etcd_damage::check_database;
 use crate::actions::{kubeadm, shell, twin};
-use crate::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
+use crate::control_loop::{Outcome, finish, reconcile_until_api_answers};
 use crate::lookup::{left_unchanged_error, planned, session};
 use crate::observe::state::etcd::Database;
 use crate::observe::state::{Etcd, ReconcileProgress};
@@ -25,7 +25,7 @@ use crate::observe::{ObserveTimeouts, observe_etcd};
 use crate::operations::backup::OpenedBackup;
 use crate::operations::preview::{Preview, preview};
 use crate::operations::{adopted, replace};
-use crate::{ReconcileError, Refusal, lab_services};
+use crate::{ReconcileError, Refusal};
 
 /// Shell text that defines `keep DIRECTORY`, which archives old etcd data, and that clears an interrupted restore.
 pub(crate) const KEEP: &str = concat!("\n", include_str!("../scripts/keep-data-before-restore.sh"));
@@ -108,8 +108,7 @@ pub async fn restore(
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
     let on_servers = Capabilities::of(&site.plan).existing_servers;
     if in_twin || (on_servers && run.backup.is_some()) {
-        lab_services::ensure(site).await?;
-        reconcile_until_api_answers(&run, recorded(site)?.as_ref()).await?;
+        reconcile_until_api_answers(&run).await?;
         match in_twin {
             true => twin::forget_servers(site).await?,
             false => adopted::finish_restore(site).await?,

@@ -25,9 +25,27 @@ use crate::ReconcileError;
 use crate::actions::encryption;
 use crate::actions::in_place::programs::KUBEADM_FLAGS;
 use crate::actions::in_place::{merge, programs, sandbox, static_pods};
-use crate::actions::restart::{clear_staging, components, stage, staged};
+use crate::actions::restart::{ETCD, clear_staging, components, stage, staged};
 use crate::lookup::{connect_api, holds, node_file, planned, read_text, run_script, session};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
+
+/// What a reconfiguration changes on a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    All,
+    /// Only etcd's static pod. etcd alone then shows whether the change has worked.
+    Etcd,
+}
+
+impl Part {
+    /// The static pods that it may change.
+    fn components(self, node: &NodePlan) -> Vec<&'static str> {
+        match self {
+            Self::All => components(node),
+            Self::Etcd => vec![ETCD],
+        }
+    }
+}
 
 /// The pending changes of one node.
 #[derive(Debug, Default)]
@@ -52,13 +70,12 @@ pub(crate) async fn reconfigure(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,
+    part: Part,
 ) -> Result<(), ReconcileError> {
     let node = planned(site, name)?;
     let wanted = site.plan.component_settings(node);
     let mut earlier = site.lab.possible_settings(name);
-    if !node.changes_in_place() {
-        earlier = earlier.iter().map(|it| wanted.with_timers_of(it)).collect();
-    } else if earlier.iter().all(|it| it.secrets.is_none()) {
+    if part == Part::All && earlier.iter().all(|it| it.secrets.is_none()) {
         provide_secrets_key(site, node).await?;
     }
     earlier.retain(|it| *it != wanted);
@@ -67,21 +84,37 @@ pub(crate) async fn reconfigure(
     }
     site.lab.may_have_settings(name, &wanted)?;
     let applied = async {
-        let (before, after) = render::all(site, image, node, &earlier, &wanted).await?;
+        let (before, mut after) = render::all(site, image, node, &earlier, &wanted).await?;
         let mut changes = Changes::default();
+        if part == Part::Etcd {
+            after.pods.retain(|component, _| *component == ETCD);
+            change_pods(site, node, (&before, &after), &mut changes).await?;
+            return install(site, node, &changes, part).await;
+        }
         change_files(site, node, &mut changes).await?;
         change_pods(site, node, (&before, &after), &mut changes).await?;
         change_kubelet(site, node, (&before, &after), &mut changes).await?;
-        if !changes.files.is_empty() {
-            stage_and_try(site, node, &changes).await?;
-            restart::with_new_files(site, node, &changes).await?;
-        }
+        install(site, node, &changes, part).await?;
         update_kubelet_config_map(site, &before, &after).await
     };
     let applied = applied.await;
     // Leftovers are harmless, and the next change removes them.
     let _ = clear_staging(site, node).await;
     applied
+}
+
+/// Puts the changed files in place, if there are any.
+async fn install(
+    site: &Site,
+    node: &NodePlan,
+    changes: &Changes,
+    part: Part,
+) -> Result<(), ReconcileError> {
+    if changes.files.is_empty() {
+        return Ok(());
+    }
+    stage_and_try(site, node, changes).await?;
+    restart::with_new_files(site, node, changes, part).await
 }
 
 /// Gives a control-plane node the key for Secrets before its API server first reads it.
@@ -275,7 +308,12 @@ async fn update_kubelet_config_map(
 ) -> Result<(), ReconcileError> {
     const MAP: &str = "kubelet-config";
     const KEY: &str = "kubelet";
-    let is_same = |it: &Rendering| it.given == after.given && it.pod_failover == after.pod_failover;
+    // regent sets this field unless the user's settings turn its feature off. kubelet would then exit on it.
+    const PULL_POLICY: &str = "imagePullCredentialsVerificationPolicy";
+    let is_same = |it: &Rendering| {
+        (&it.given, it.pod_failover) == (&after.given, after.pod_failover)
+            && it.kubelet[PULL_POLICY] == after.kubelet[PULL_POLICY]
+    };
     if before.iter().all(is_same) {
         return Ok(());
     }
@@ -292,7 +330,7 @@ async fn update_kubelet_config_map(
         let is_given = |key: &String| {
             let is_timer =
                 it.pod_failover != after.pod_failover && KUBELET_TIMERS.contains(&&**key);
-            is_timer || it.given.get(key).or(after.given.get(key)).is_some()
+            is_timer || key == PULL_POLICY || it.given.get(key).or(after.given.get(key)).is_some()
         };
         let given = |all: &Value| {
             let fields = all.as_object().into_iter().flatten();

@@ -92,7 +92,8 @@ pub(super) async fn with_staged_files(
     let (name, mut stopped) = (&node.name, pods.to_vec());
     if stopped.contains(&ETCD) {
         hand_over_leadership(site, node).await?;
-        // Its clients move to another API server instead of waiting for this member.
+        // Its clients move to another API server instead of waiting for this member. Among them is kubelet, which does
+        // not start the new etcd while its requests hang.
         stopped.extend((node.role == NodeRole::ControlPlane).then_some(API_SERVER));
     }
     if stopped.contains(&API_SERVER) {

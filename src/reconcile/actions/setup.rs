@@ -115,6 +115,10 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
         script += &script_file!("../scripts/remove-marked-file.sh")
             .with_arguments([HOSTS_FILE, HOSTS_MARK]);
     }
+    let patches = node.files.iter().map(|file| file.path.as_str());
+    let patches = patches.filter(|path| path.starts_with(PATCHES));
+    script += &script_file!("../scripts/remove-unplanned-patches.sh")
+        .with_arguments([PATCHES].into_iter().chain(patches));
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);

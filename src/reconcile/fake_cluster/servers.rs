@@ -155,7 +155,9 @@ async fn answer(
         }
         // A starting API server has not loaded its RBAC rules yet.
         Component::Api(node) if truth.shared(&format!("starting-{node}")) => (403, json!({})),
-        Component::Balanced | Component::Api(_) if uri.path() == "/readyz" => (200, Value::Null),
+        Component::Balanced | Component::Api(_) if uri.path() == "/readyz" => {
+            (if truth.is_full() { 500 } else { 200 }, Value::Null)
+        }
         Component::Api(node) if uri.path() == "/metrics" => (200, json!(metrics(truth, node))),
         Component::Api(node) if let Some(answer) = kubelets::pass_on(truth, node, uri.path()) => {
             answer
@@ -206,7 +208,7 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
             let leader = leader.map_or("0".to_owned(), |leader| leader.id);
             let status = json!({
                 "header": header, "version": truth.etcd_version(node), "leader": leader, "raftIndex": "9", "raftTerm": "2",
-                "isLearner": own.learner,
+                "isLearner": own.learner, "errors": Vec::from_iter(truth.is_full().then_some("alarm:NOSPACE ")),
             });
             (200, status)
         }
@@ -239,6 +241,14 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
             )
         }
         "/v3/maintenance/defragment" => done,
+        "/v3/maintenance/alarm" if quorum && truth.is_full() => {
+            if sent["action"] == "DEACTIVATE" {
+                assert_eq!(sent["alarm"], "NOSPACE");
+                truth.disarm();
+            }
+            let alarms = ["CORRUPT", "NOSPACE"].map(|it| json!({ "memberID": "1", "alarm": it }));
+            (200, json!({ "header": header, "alarms": alarms }))
+        }
         "/v3/kv/compaction" | "/v3/maintenance/alarm" if quorum => done,
         "/v3/cluster/member/remove" if quorum => {
             truth.remove_member(sent["ID"].as_str().unwrap());
@@ -257,6 +267,13 @@ pub(super) fn failure(code: u16, reason: &str, message: &str) -> (u16, Value) {
 fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> (u16, Value) {
     if let Some(answer) = truth.answer_from_objects(path, query) {
         return answer;
+    }
+    if *method != Method::GET && truth.is_full() {
+        return failure(
+            500,
+            "InternalError",
+            "etcdserver: mvcc: database space exceeded",
+        );
     }
     if *method == Method::PATCH {
         return (200, truth.patch(path, sent));

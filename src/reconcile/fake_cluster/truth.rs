@@ -349,10 +349,32 @@ impl Truth {
         })
     }
 
-    /// Whether a node has the version with which its API server does not start. Its kubelet uses no other API server.
+    /// Whether a node has the version with which its API server does not start, and not the flag `--mended`. Its kubelet
+    /// uses no other API server.
     pub(super) fn is_stuck(&self, node: &NodeName) -> bool {
         let broken = self.disk(node).join("var/lib/regent/broken");
-        fs::read_to_string(broken).is_ok_and(|version| version == self.kubelet(node))
+        let is_broken =
+            fs::read_to_string(broken).is_ok_and(|version| version == self.kubelet(node));
+        is_broken && !self.has_flag(node, "kube-apiserver", "--mended")
+    }
+
+    /// Whether a static pod of a node has a flag.
+    pub(super) fn has_flag(&self, node: &NodeName, component: &str, flag: &str) -> bool {
+        let manifest = format!("etc/kubernetes/manifests/{component}.yaml");
+        fs::read_to_string(self.disk(node).join(manifest)).is_ok_and(|pod| pod.contains(flag))
+    }
+
+    /// Whether etcd has the NOSPACE alarm. The API then refuses writes, and no API server is ready.
+    pub(super) fn is_full(&self) -> bool {
+        self.shared("full")
+    }
+
+    /// Disarms the alarm. It returns at once unless every member has been given a quota.
+    pub(super) fn disarm(&self) {
+        let mut members = self.plan.etcd_nodes();
+        if members.all(|node| self.has_flag(&node.name, "etcd", "--quota-backend-bytes")) {
+            fs::remove_file(self.root.join("cluster/full")).unwrap();
+        }
     }
 
     /// The kubelet version that the node last reported to the API.

@@ -238,7 +238,7 @@ mod tests {
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
         });
         assert_eq!(message(&flags), None);
-        assert!(flags.upgrades_in_place() && recreation::others(Some(&now), &flags).is_empty());
+        assert!(flags.upgrades_in_place() && recreation::resized(Some(&now), &flags).is_empty());
         let own = |address: &str| {
             adopted_server(|spec| {
                 spec.control_plane.adopted.clear();

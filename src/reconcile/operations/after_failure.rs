@@ -13,6 +13,7 @@ use crate::ReconcileError;
 use crate::lookup::connect_api;
 use crate::observe::observe_etcd;
 use crate::observe::state::Etcd;
+use crate::operations::etcd_quota::MAKE_ROOM;
 
 /// The user is waiting for an error, so the API gets only a moment.
 const API_RETRY: Duration = Duration::from_secs(2);
@@ -98,8 +99,12 @@ fn describe_etcd(etcd: &Etcd) -> String {
     };
     let answering = members.iter().filter(|member| etcd.answers(member)).count();
     let quorum = if etcd.quorum { "a" } else { "no" };
+    let full = match etcd.is_full() {
+        true => format!("; etcd is full and refuses writes: {MAKE_ROOM}"),
+        false => String::new(),
+    };
     format!(
-        "etcd has {quorum} quorum, and {answering} of {} members answer",
+        "etcd has {quorum} quorum, and {answering} of {} members answer{full}",
         members.len()
     )
 }

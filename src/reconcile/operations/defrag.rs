@@ -38,8 +38,8 @@ pub struct Defragmented {
     pub after: u64,
 }
 
-/// Compacts etcd, defragments the voting members one at a time with the leader last, and disarms all alarms. Returns
-/// each member's result and the number of alarms.
+/// Compacts etcd, defragments the voting members one at a time with the leader last, and disarms the NOSPACE alarms.
+/// Returns each member's result and the number of alarms.
 ///
 /// # Errors
 /// When etcd would lose its quorum without the next member, or a member does not catch up.
@@ -76,7 +76,9 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
     for node in followers.chain([leader]) {
         done.push(defragment_member(site, &client, node).await?);
     }
-    let alarms = client.disarm(client_address(leader.address)).await?;
+    let alarms = client
+        .disarm_no_space(client_address(leader.address))
+        .await?;
     Ok((done, alarms))
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use regent_infra::site::Site;
 use regent_model::event::by_cause;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, Plan, difference};
+use regent_model::plan::{Plan, difference};
 use regent_model::wait::Wait;
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
@@ -15,7 +15,7 @@ use crate::actions::etcd_damage::Starts;
 use crate::actions::{dispatch, etcd_patch, force_new_cluster};
 use crate::control_loop::{check_reachable, recorded};
 use crate::observe::state::{ObservedState, ReconcileProgress};
-use crate::operations::{reconfiguration, recreation, upgrade};
+use crate::operations::{forecast, reconfiguration, upgrade};
 use crate::planner::{self, Refusal, next};
 use crate::preflight::{self, Request};
 use crate::{Action, ReconcileError};
@@ -81,35 +81,10 @@ impl Preview {
         Self::new(vec![starts], Vec::new())
     }
 
+    /// The preview without an unfinished change of settings on record.
     fn from(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Self {
-        let others = recreation::others(recorded, wanted);
-        if let Some(refusal) = recreation::only_copy(&others, wanted) {
-            return Self::new(Vec::new(), vec![refusal]);
-        }
-        let mut step = match recorded {
-            Some(now) => recreation::with_current_settings(now, wanted),
-            None => wanted.clone(),
-        };
-        let refusals = next(&step, recorded, observed).refusals;
-        let mut after = observed.clone();
-        let mut rounds = planner::foresee(&step, recorded, &mut after);
-        let known = after.api.observation().map_or(&[][..], |api| &api.nodes);
-        let mut outdated = upgrade::outdated(wanted, known);
-        outdated.retain(|_| !observed.keeps_versions);
-        // Nodes with changed settings or an old version are removed and join again.
-        let to_recreate = |node: &&NodePlan| {
-            let differs = others.contains(&node.name) || outdated.contains(&node.name);
-            differs && !node.changes_in_place()
-        };
-        for node in wanted.nodes.iter().filter(to_recreate) {
-            let before = step.clone();
-            step.nodes.retain(|kept| kept.name != node.name);
-            rounds.extend(planner::foresee(&step, Some(&before), &mut after));
-            step = before;
-            recreation::apply_wanted_settings(&mut step, &[node]);
-            rounds.extend(planner::foresee(&step, Some(&step), &mut after));
-        }
-        Self::new(rounds, refusals)
+        let pending = recorded.map(|now| reconfiguration::between(now, wanted));
+        forecast::of(wanted, recorded, &pending.unwrap_or_default(), observed)
     }
 }
 
@@ -135,11 +110,11 @@ pub async fn preview(
         ..dispatch::observe_for_preview(site).await?
     };
     Box::pin(foresee_failed_wait(site, &mut observed)).await;
-    let mut preview = Preview::from(wanted, recorded.as_ref(), &observed);
+    let pending = reconfiguration::pending(&site.lab.record(), wanted);
+    let mut preview = forecast::of(wanted, recorded.as_ref(), &pending, &observed);
     if let Some(now) = &recorded {
         let obstacles = upgrade::obstacles_now(site, now, wanted, observed.run.removed_apis).await;
         preview.refusals.extend(obstacles);
-        reconfiguration::foresee(&site.lab.record(), wanted, &mut preview.rounds);
         upgrade::warn_if_cluster_is_newer(site, wanted).await;
         let changes = difference(now, wanted);
         let settings = changes.iter().filter(|it| it.is_applied_without_action());
@@ -235,7 +210,7 @@ fn words<S: Serializer>(refusals: &[Refusal], serializer: S) -> Result<S::Ok, S:
 #[cfg(test)]
 mod tests {
     use regent_clients::kubernetes::KubeadmSettings;
-    use regent_model::config::{Memory, UpgradeStrategy};
+    use regent_model::config::{Memory, SecretsCipher, UpgradeStrategy};
     use regent_model::fixture::planned;
 
     use super::*;
@@ -294,6 +269,82 @@ mod tests {
         ];
         assert_in_order(&text, &order);
         assert!(!text.contains("m1: kubeadm"), "{text}");
+    }
+
+    /// The lines of a preview, without the rounds' numbers.
+    fn lines(preview: &Preview) -> Vec<String> {
+        let actions = preview.rounds.iter().flatten();
+        actions.map(ToString::to_string).collect()
+    }
+
+    /// What a finished `up` leaves, with kubeadm's configuration.
+    fn running(plan: &Plan) -> ObservedState {
+        let mut observed = after_up(plan);
+        api(&mut observed).told = Some(KubeadmSettings::of(plan).unwrap());
+        observed
+    }
+
+    fn with_quota(masters: u8, bytes: Option<&str>) -> Plan {
+        planned(|spec| {
+            spec.control_plane.count = masters;
+            let quota = bytes.map(|bytes| ("quota-backend-bytes".to_owned(), bytes.to_owned()));
+            spec.kubeadm.extra_args.etcd = quota.into_iter().collect();
+        })
+    }
+
+    #[test]
+    fn a_single_master_gets_flags_and_encryption_in_place() {
+        let now = with_quota(1, None);
+        let wanted = planned(|spec| {
+            spec.control_plane.count = 1;
+            spec.kubeadm.extra_args.scheduler = [("v".into(), "4".into())].into();
+            spec.encryption.secrets = SecretsCipher::Secretbox;
+        });
+        let preview = Preview::from(&wanted, Some(&now), &running(&now));
+        assert_eq!(preview.refusals, []);
+        let expected = ["configuration", "reconfigure m1", "configuration"];
+        assert_eq!(lines(&preview), expected);
+    }
+
+    #[test]
+    fn a_full_etcd_gets_its_quota_before_anything_is_written() {
+        let now = with_quota(2, None);
+        let mut observed = running(&now);
+        for status in observed.etcd.statuses.values_mut() {
+            (status.errors, status.size) = (vec!["alarm:NOSPACE".to_owned()], 3 << 30);
+        }
+        let preview = |wanted: &Plan| Preview::from(wanted, Some(&now), &observed);
+        let expected = [
+            "reconfigure etcd m1",
+            "reconfigure etcd m2",
+            "clear alarm",
+            "configuration",
+            "reconfigure m1",
+            "reconfigure m2",
+        ];
+        assert_eq!(
+            lines(&preview(&with_quota(2, Some("4294967296")))),
+            expected
+        );
+        let too_small = preview(&with_quota(2, Some("3000000000")));
+        assert_eq!(lines(&too_small), [""; 0]);
+        assert_contains(&too_small.to_string(), "does not fit");
+    }
+
+    #[test]
+    fn an_upgrade_comes_after_new_settings_and_sizes() {
+        let mut wanted = planned(|spec| {
+            spec.kubernetes = "1.36".parse().unwrap();
+            spec.workers.cpus = 4;
+            spec.kubeadm.extra_args.scheduler = [("v".into(), "4".into())].into();
+        });
+        wanted.upgrade = UpgradeStrategy::InPlace;
+        let order = [
+            "m3: apply the new",
+            "w2: remove",
+            "m1: cordon, kubeadm upgrade",
+        ];
+        assert_in_order(&upgraded(&of("1.35"), &wanted), &order);
     }
 
     #[test]

@@ -1,83 +1,103 @@
-//! Changes the settings of nodes that are not recreated for it, one node at a time. Timers change in place on every kind
-//! of node.
+//! Finds the nodes whose flags, patches, files, timers or encryption have yet to change, and what they have now.
 //!
 //! The record's plan takes the new settings before any node does. Until a node is done, the record therefore lists every
 //! setting that it may have, so that an interrupted change can go on to any plan, also back to the first.
 
 use regent_infra::lab::Record;
 use regent_infra::site::Site;
-use regent_model::name::NodeName;
-use regent_model::plan::{IndexedPlan, NodePlan, Plan};
-use regent_store::image::NodeImage;
+use regent_model::plan::{ComponentSettings, IndexedPlan, NodePlan, NodeRole, Plan};
 
-use crate::actions::dispatch::Reconciler;
-use crate::control_loop::{ReconcileTarget, reconcile_to_plan};
-use crate::{Action, ReconcileError};
+use crate::ReconcileError;
 
-/// Whether a node's settings in the `wanted` plan differ from those in the recorded one, and change in place.
-pub(crate) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: &NodePlan) -> bool {
-    let recorded = now.node(&node.name).filter(|_| node.changes_in_place());
-    recorded.is_some_and(|it| {
-        it.secrets != node.secrets || now.settings_on(it) != wanted.settings_on(node)
-    })
+/// A node whose settings have yet to change.
+#[derive(Debug, Clone)]
+pub(crate) struct Pending<'a> {
+    /// The node in the wanted plan.
+    pub(crate) node: &'a NodePlan,
+    /// The settings that it may have now, oldest first.
+    pub(crate) possible: Vec<ComponentSettings>,
 }
 
-/// The nodes whose settings have yet to change, in the plan's order. A node that joins while the timers change is among
-/// them, because it starts with those of its peers.
-pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
-    let now = record.plan.as_ref().map(Plan::indexed);
-    let timers = record.plan.as_ref().map(Plan::timers);
-    let is_pending = |node: &&NodePlan| {
-        record.reconfiguring.contains_key(&node.name)
-            || timers.is_some_and(|now| now.differ_on(wanted.timers(), node))
-            || now.as_ref().is_some_and(|now| differs(now, wanted, node))
+impl Pending<'_> {
+    /// Whether an unfinished change may have given the node settings that `cluster.yaml` no longer has.
+    pub(crate) fn has_withdrawn_settings(&self, wanted: &Plan) -> bool {
+        let wanted = wanted.component_settings(self.node);
+        self.possible.iter().skip(1).any(|given| *given != wanted)
+    }
+}
+
+/// Whether a node has other settings in the `wanted` plan than it has as `recorded`, apart from the timers.
+pub(crate) fn differs(now: &Plan, recorded: &NodePlan, wanted: &Plan, node: &NodePlan) -> bool {
+    recorded.secrets != node.secrets || now.settings_on(recorded) != wanted.settings_on(node)
+}
+
+/// A node's settings in the plan `now`, if they must change. A new node counts as having those of its peers: it may get
+/// them from a peer or from kubelet's ConfigMap, and applying a difference twice changes nothing.
+fn outdated_settings(
+    now: &IndexedPlan<'_>,
+    wanted: &Plan,
+    node: &NodePlan,
+) -> Option<ComponentSettings> {
+    let as_new = || NodePlan {
+        settings: now.settings(node),
+        secrets: match node.role {
+            NodeRole::ControlPlane => now.secrets(),
+            _ => node.secrets,
+        },
+        ..node.clone()
     };
-    wanted.nodes.iter().filter(is_pending).collect()
+    let recorded = now.node(&node.name).cloned().unwrap_or_else(as_new);
+    let changes =
+        differs(now, &recorded, wanted, node) || now.timers().differ_on(wanted.timers(), node);
+    changes.then(|| now.component_settings(&recorded))
 }
 
-/// Records the settings that the pending nodes have now. Must precede the first change of the recorded plan.
-pub(crate) fn begin(site: &Site) -> Result<(), ReconcileError> {
+/// The nodes whose settings differ between two plans, in the wanted plan's order.
+pub(crate) fn between<'a>(now: &Plan, wanted: &'a Plan) -> Vec<Pending<'a>> {
+    let now = now.indexed();
+    let pending = wanted.nodes.iter().filter_map(|node| {
+        let possible = vec![outdated_settings(&now, wanted, node)?];
+        Some(Pending { node, possible })
+    });
+    pending.collect()
+}
+
+/// Like [`between`], from the recorded plan and with what an unfinished change has left.
+pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<Pending<'a>> {
+    let Some(now) = &record.plan.as_ref().map(Plan::indexed) else {
+        return Vec::new();
+    };
+    let pending = wanted.nodes.iter().filter_map(|node| {
+        if let Some(possible) = record.reconfiguring.get(&node.name).cloned() {
+            return Some(Pending { node, possible });
+        }
+        let mut possible = vec![outdated_settings(now, wanted, node)?];
+        // Up to release 0.2, only its fingerprint shows that a lab's node has not had its turn in an unfinished change.
+        let recorded = now.node(&node.name);
+        let lagging = recorded.filter(|it| now.settings_on(it) != now.settings(it));
+        if let Some((recorded, before)) = lagging.zip(record.before()) {
+            possible.insert(0, before.component_settings(recorded));
+        }
+        Some(Pending { node, possible })
+    });
+    pending.collect()
+}
+
+/// Records the settings that the pending nodes have now, and returns those nodes. Must precede the first change of the
+/// recorded plan.
+pub(crate) fn begin(site: &Site) -> Result<Vec<Pending<'_>>, ReconcileError> {
     let record = site.lab.record();
-    let Some(now) = &record.plan else {
-        return Ok(());
-    };
-    for node in pending(&record, &site.plan) {
-        if !record.reconfiguring.contains_key(&node.name) {
-            let settings = match now.node(&node.name) {
-                Some(recorded) => now.component_settings(recorded),
-                None => {
-                    let planned = site.plan.component_settings(node);
-                    planned.with_timers_of(&now.component_settings(node))
-                }
-            };
-            site.lab.may_have_settings(&node.name, &settings)?;
+    let pending = pending(&record, &site.plan);
+    for Pending { node, possible } in &pending {
+        for settings in possible {
+            site.lab.may_have_settings(&node.name, settings)?;
         }
     }
-    if now.timers().pod_failover != site.plan.timers().pod_failover {
+    let pod_failover = record.plan.map(|now| now.timers().pod_failover);
+    if pod_failover.is_some_and(|now| now != site.plan.timers().pod_failover) {
         site.events.note(
             "existing pods keep their tolerations of a lost node, so `podFailover` fully applies to a pod once it is recreated",
         );
     }
-    Ok(())
-}
-
-/// Gives a node the settings of the site's plan, and waits until the cluster is healthy.
-pub(crate) async fn reconfigure(
-    site: &Site,
-    image: &NodeImage,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
-    let run = Reconciler::new(site, image);
-    run.act(&Action::Reconfigure(node.clone())).await?;
-    reconcile_to_plan(&run).await?;
-    Ok(site.lab.has_planned_settings(node)?)
-}
-
-/// Adds the pending nodes to a preview's rounds. Settings change before the version does.
-pub(crate) fn foresee(record: &Record, wanted: &Plan, rounds: &mut Vec<Vec<Action>>) {
-    let upgrades = |round: &Vec<Action>| matches!(round.first(), Some(Action::Upgrade(_)));
-    let at = rounds.iter().position(upgrades).unwrap_or(rounds.len());
-    let pending = pending(record, wanted).into_iter();
-    let added = pending.map(|node| vec![Action::Reconfigure(node.name.clone())]);
-    rounds.splice(at..at, added);
+    Ok(pending)
 }

@@ -1,28 +1,24 @@
-//! `up` as a whole: reconciles the cluster, then reconfigures or recreates, one at a time, the nodes whose size, flags,
-//! Kubernetes version or image has changed.
+//! `up` as a whole: the preflight, and then the [phases](super::phases) of a change, an upgrade, a rollback or a renewal.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::mem;
 
-use regent_clients::kubernetes::API_RETRY_TIMEOUT;
-use regent_infra::provider::{Boot, Capabilities};
+use regent_infra::provider::Boot;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodePlan, Plan};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::Reconciler;
 use crate::actions::{etcd_patch, in_place};
-use crate::control_loop::{
-    Outcome, ReconcileTarget, check_reachable, reconcile_to_plan, reconcile_until_api_answers,
-    recorded,
-};
-use crate::lookup::list_nodes;
+use crate::control_loop::{Outcome, ReconcileTarget, check_reachable};
+use crate::lookup::changed_if;
 use crate::operations::after_failure::clean_up_on_error;
+use crate::operations::phases::{self, Phase};
 use crate::operations::replace::{self, recreate};
-use crate::operations::{reconfiguration, recreation, rotate, upgrade};
+use crate::operations::{recreation, roll_out, upgrade};
 use crate::preflight::{self, Request};
-use crate::{Action, ReconcileError, confirm, lab_services};
+use crate::{Action, ReconcileError, confirm};
 
 /// The losses and risks that the user accepts for one `up`.
 #[derive(Debug, Clone, Default)]
@@ -54,7 +50,7 @@ pub async fn up(
     // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
     Box::pin(preflight::require(site, &request)).await?;
     upgrade::warn_if_cluster_is_newer(site, &site.plan).await;
-    let result = Box::pin(carry_out(site, image, options, &request)).await;
+    let result = Box::pin(run_phases(site, image, &request)).await;
     clean_up_on_error(site, result).await
 }
 
@@ -83,49 +79,93 @@ impl UpOptions {
 }
 
 /// [`up`] after its preflight.
-async fn carry_out(
+async fn run_phases(
     site: &Site,
     image: &NodeImage,
-    options: &UpOptions,
     request: &Request<'_>,
 ) -> Result<Outcome, ReconcileError> {
     let record = site.lab.record();
-    let now = record
-        .plan
-        .filter(|now| now.kubernetes != site.plan.kubernetes);
-    let mut outcome = match now.zip(record.image) {
-        Some((now, before)) => {
-            // A rollback follows a failed upgrade, so it cannot wait for a healthy cluster first.
-            let forward = now.kubernetes < site.plan.kubernetes;
-            let mut lost = options.lost.clone();
-            if forward {
-                let mut as_it_is = site.clone();
-                as_it_is.plan.kubernetes = now.kubernetes;
-                Box::pin(roll_out(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
-                let refusals =
-                    upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
-                // The repairs may have brought back an API that the first preflight could not ask.
-                Box::pin(preflight::require_with(site, request, refusals)).await?;
-                Box::pin(in_place::try_new_version(site, &before, image)).await?;
-                Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
-                site.lab.record_initial_plan(&as_it_is.plan)?;
-            } else if site.plan.hosts().next().is_some() {
-                // Done first: later, the newer version would look like an upgrade by the cluster's owner, which is
-                // kept.
-                let run = Reconciler::new(site, image);
-                run.act(&Action::Configuration).await?;
-            }
-            upgrade::begin(site, image)?;
-            Box::pin(roll_out(site, image, &lost)).await?
-        }
-        None => Box::pin(roll_out(site, image, &options.lost)).await?,
+    let mut old_site = site.clone();
+    if let Some(now) = &record.plan {
+        old_site.plan.kubernetes = now.kubernetes;
+    }
+    let mut up = Up {
+        site,
+        image,
+        old_site: &old_site,
+        old_image: record.image.as_ref().unwrap_or(image),
+        request,
+        lost: request.lost.clone(),
     };
-    if options.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
-        outcome = Outcome::Changed;
+    let mut has_changed = false;
+    for phase in phases::between(record.plan.as_ref(), &site.plan, request.renewal) {
+        tracing::debug!("phase {phase:?}");
+        has_changed |= Box::pin(up.run(phase)).await? == Outcome::Changed;
     }
-    if Box::pin(confirm(site)).await? == Outcome::Changed {
-        outcome = Outcome::Changed;
+    Ok(changed_if(has_changed))
+}
+
+/// What the phases of one `up` share.
+struct Up<'a> {
+    site: &'a Site,
+    image: &'a NodeImage,
+    /// The wanted plan at the version that the cluster had when `up` began.
+    old_site: &'a Site,
+    old_image: &'a NodeImage,
+    request: &'a Request<'a>,
+    /// The nodes that the user has given up, until the first roll-out has replaced them.
+    lost: BTreeSet<NodeName>,
+}
+
+impl Up<'_> {
+    async fn run(&mut self, phase: Phase) -> Result<Outcome, ReconcileError> {
+        let (site, image) = (self.site, self.image);
+        let (old_site, old_image) = (self.old_site, self.old_image);
+        let done = match phase {
+            Phase::RollOutAtOldVersion => return self.roll_out(old_site, old_image).await,
+            Phase::CheckUpgrade => Box::pin(self.check_upgrade()).await,
+            Phase::TryNewVersion => {
+                Box::pin(in_place::try_new_version(site, old_image, image)).await
+            }
+            Phase::PatchEtcd => {
+                Box::pin(etcd_patch::before_upgrade(old_site, &site.plan, image)).await
+            }
+            Phase::RecordRollbackTarget => Ok(site.lab.record_initial_plan(&old_site.plan)?),
+            Phase::RestoreConfiguration => Box::pin(restore_configuration(site, image)).await,
+            Phase::RecordVersion => upgrade::begin(site, image),
+            Phase::RollOut => return self.roll_out(site, image).await,
+            Phase::RenewImages => return Box::pin(renew_images(site, image)).await,
+            Phase::Confirm => return Box::pin(confirm_and_record(site)).await,
+        };
+        // These only prepare a roll-out, which tells whether the cluster has changed.
+        done.map(|()| Outcome::Unchanged)
     }
+
+    async fn roll_out(
+        &mut self,
+        site: &Site,
+        image: &NodeImage,
+    ) -> Result<Outcome, ReconcileError> {
+        Box::pin(roll_out::run(site, image, &mem::take(&mut self.lost))).await
+    }
+
+    async fn check_upgrade(&self) -> Result<(), ReconcileError> {
+        let (site, request) = (self.site, self.request);
+        let refusals = upgrade::obstacles(self.old_site, &site.plan, request.removed_apis).await?;
+        preflight::require_with(site, request, refusals).await
+    }
+}
+
+async fn restore_configuration(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
+    if site.plan.hosts().next().is_some() {
+        let run = Reconciler::new(site, image);
+        run.act(&Action::Configuration).await?;
+    }
+    Ok(())
+}
+
+async fn confirm_and_record(site: &Site) -> Result<Outcome, ReconcileError> {
+    let outcome = confirm(site).await?;
     site.lab.record_final_plan(&site.plan)?;
     Ok(outcome)
 }
@@ -148,7 +188,7 @@ async fn on_other_images<'a>(
 
 /// Recreates the nodes that boot another image, batch by batch. The provider reports each node's image, so an
 /// interrupted run can resume. The only node of a role is skipped.
-async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError> {
+async fn renew_images(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError> {
     let (only, old) = on_other_images(site, image).await?;
     for node in only {
         site.events.warn(format!(
@@ -162,157 +202,9 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError
     if site.lab.record().image.as_ref() != Some(image) {
         upgrade::begin(site, image)?;
     }
-    for together in batches(old.into_iter(), site.plan.workers_at_once) {
+    for together in recreation::batches(old.into_iter(), site.plan.workers_at_once) {
         let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
         recreate(site, image, &names).await?;
     }
     Ok(Outcome::Changed)
-}
-
-/// Reconciles the cluster with its nodes' current settings, then recreates the changed nodes batch by batch. The record
-/// or the API shows each node's progress at once, so an interrupted run can resume.
-async fn roll_out(
-    site: &Site,
-    image: &NodeImage,
-    lost: &BTreeSet<NodeName>,
-) -> Result<Outcome, ReconcileError> {
-    let before = recorded(site)?;
-    reconfiguration::begin(site)?;
-    let mut step = site.clone();
-    if let Some(now) = &before {
-        step.plan = recreation::with_current_settings(now, &site.plan);
-    }
-    let mut left = upgrade::left(site, Duration::ZERO).await;
-    let (mut repaired, mut timeout) = (false, API_RETRY_TIMEOUT);
-    if left.is_err() {
-        // Only the API knows which nodes are outdated, and which images new nodes need.
-        if let Some(outcome) = repair_api(&step, image, before.as_ref()).await? {
-            repaired = outcome == Outcome::Changed;
-            timeout = Capabilities::of(&site.plan).timeouts.api_start;
-        }
-        left = upgrade::left(site, timeout).await;
-    }
-    step.plan
-        .images
-        .extend(upgrade::images_of_addons(site, timeout).await?);
-    let mut outside = left.unwrap_or_default().outside;
-    if let Some(now) = &before {
-        outside.extend(joining_with_old_flags(site, now).await);
-    }
-    let pending = reconfiguration::pending(&site.lab.record(), &site.plan);
-    let stays = |name: &NodeName| site.plan.node(name).is_some_and(NodePlan::changes_in_place);
-    // A node that its old settings keep from starting would also keep the cluster from becoming healthy.
-    let (stuck, pending): (Vec<_>, Vec<_>) = pending
-        .into_iter()
-        .partition(|it| it.changes_in_place() && outside.contains(&it.name));
-    outside.retain(|name| !stays(name));
-    for node in &stuck {
-        recreation::apply_wanted_settings(&mut step.plan, &[*node]);
-        Box::pin(reconfiguration::reconfigure(&step, image, &node.name)).await?;
-    }
-    for name in &outside {
-        recreate(&step, image, std::slice::from_ref(name)).await?;
-    }
-    let outcome = reconcile_to_plan(&Reconciler::with_lost_nodes(&step, image, lost)).await?;
-    for node in &pending {
-        // Any other node gets only its timers here, and is recreated below for the rest.
-        if node.changes_in_place() {
-            recreation::apply_wanted_settings(&mut step.plan, &[*node]);
-        }
-        Box::pin(reconfiguration::reconfigure(&step, image, &node.name)).await?;
-    }
-    // The record now includes the nodes that were just added.
-    let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
-    let left = upgrade::left(site, API_RETRY_TIMEOUT).await?;
-    let mut outdated = left.outdated;
-    outdated.retain(|name| !stays(name));
-    let to_recreate =
-        |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
-    let mut to_recreate: Vec<_> = site.plan.nodes.iter().filter(to_recreate).collect();
-    if left.back {
-        // No kubelet may be newer than an API server.
-        to_recreate.sort_by_key(|node| node.role != NodeRole::Worker);
-    }
-    for together in batches(to_recreate.into_iter(), site.plan.workers_at_once) {
-        recreation::apply_wanted_settings(&mut step.plan, &together);
-        let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
-        recreate(&step, image, &names).await?;
-    }
-    let sealed = rotate::seal(site).await?;
-    let to_recreate = [others, outdated, outside].concat();
-    match to_recreate.is_empty() && stuck.is_empty() && pending.is_empty() && !sealed && !repaired {
-        true => Ok(outcome),
-        false => Ok(Outcome::Changed),
-    }
-}
-
-/// Reconciles until the API answers, or returns none. An error is dropped here, because it recurs and is reported
-/// later.
-async fn repair_api(
-    site: &Site,
-    image: &NodeImage,
-    before: Option<&Plan>,
-) -> Result<Option<Outcome>, ReconcileError> {
-    let services = lab_services::ensure(site).await?;
-    let run = Reconciler::new(site, image);
-    let repaired = reconcile_until_api_answers(&run, before).await.ok();
-    Ok(repaired.map(|outcome| match outcome {
-        Outcome::Unchanged => services,
-        changed => changed,
-    }))
-}
-
-/// The nodes that began to join with other flags than `cluster.yaml` now has, and that have no Node yet. The old flags
-/// may keep a component from starting.
-async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
-    let others = site.plan.nodes.iter().filter(|node| {
-        let stays = node.joins() && !node.changes_in_place() && now.node(&node.name).is_some();
-        stays && now.settings(node) != site.plan.settings(node)
-    });
-    let mut others: Vec<_> = others.map(|node| node.name.clone()).collect();
-    if others.is_empty() {
-        return others;
-    }
-    let Ok(known) = list_nodes(site).await else {
-        return Vec::new();
-    };
-    others.retain(|name| known.iter().all(|node| node.name != name.as_str()));
-    others
-}
-
-/// Groups the nodes to recreate: up to `workers` workers at a time, and every other node alone.
-fn batches<'a>(nodes: impl Iterator<Item = &'a NodePlan>, workers: u8) -> Vec<Vec<&'a NodePlan>> {
-    let mut batches: Vec<Vec<&NodePlan>> = Vec::new();
-    for node in nodes {
-        let all_workers = |batch: &&mut Vec<&NodePlan>| {
-            let mut all = batch.iter().chain([&node]);
-            all.all(|node| node.role == NodeRole::Worker) && batch.len() < workers.into()
-        };
-        match batches.last_mut().filter(all_workers) {
-            Some(batch) => batch.push(node),
-            None => batches.push(vec![node]),
-        }
-    }
-    batches
-}
-
-#[cfg(test)]
-mod tests {
-    use regent_model::fixture::planned;
-
-    use super::*;
-
-    #[test]
-    fn only_workers_are_recreated_in_batches() {
-        let plan = planned(|spec| spec.workers.count = 5);
-        let names = |workers| -> Vec<String> {
-            let nodes = plan.nodes.iter().filter(|node| node.joins());
-            let batches = batches(nodes, workers).into_iter();
-            let names = batches.map(|batch| batch.iter().map(|node| node.name.as_str()).collect());
-            names.map(|names: Vec<_>| names.join("+")).collect()
-        };
-        assert_eq!(names(1), ["m1", "m2", "m3", "w1", "w2", "w3", "w4", "w5"]);
-        assert_eq!(names(2), ["m1", "m2", "m3", "w1+w2", "w3+w4", "w5"]);
-        assert_eq!(names(9), ["m1", "m2", "m3", "w1+w2+w3+w4+w5"]);
-    }
 }

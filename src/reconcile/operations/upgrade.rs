@@ -105,7 +105,7 @@ pub(crate) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         (true, 2)
             if wanted
                 .control_plane()
-                .all(|it| it.has_member() && !it.changes_in_place()) =>
+                .all(|it| it.has_member() && !it.upgrades_in_place()) =>
         {
             (
                 "nodes are upgraded in place, but etcd has two members and loses its quorum while either is upgraded",
@@ -141,14 +141,24 @@ pub(crate) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     outdated.map(|node| node.name.clone()).collect()
 }
 
+/// Whether any Node has a later version than the plan, as in a rollback.
+pub(crate) fn has_later_node(wanted: &Plan, nodes: &[NodeStatus]) -> bool {
+    let mut kubelets = nodes
+        .iter()
+        .filter_map(|node| KubernetesVersion::any(&node.kubelet));
+    kubelets.any(|kubelet| kubelet > wanted.kubernetes)
+}
+
 /// The nodes that a version change has yet to recreate.
 #[derive(Debug, Default)]
 pub(crate) struct Left {
     /// In the cluster, with another version.
     pub(crate) outdated: Vec<NodeName>,
-    /// Nodes that have another version's image and have not joined, so that kubeadm would not find its images; or that
-    /// have joined and are [stuck](is_stuck).
-    pub(crate) outside: Vec<NodeName>,
+    /// Nodes that cannot come up with their disks: a newer node in a rollback, and one that has not joined and has
+    /// another version's image, or flags that have been corrected since its join failed.
+    pub(crate) unusable: Vec<NodeName>,
+    /// Nodes that were upgraded in place, and have not come up.
+    pub(crate) half_upgraded: Vec<NodeName>,
     /// Whether any Node has a later version than the plan.
     pub(crate) back: bool,
 }
@@ -157,39 +167,44 @@ pub(crate) struct Left {
 /// with the wanted version on its disk, it registers again.
 pub(crate) async fn left(site: &Site, timeout: Duration) -> Result<Left, ReconcileError> {
     let record = site.lab.record();
-    let Some(image) = record.image.filter(|_| !record.earlier.is_empty()) else {
+    let Some(image) = record.image.as_ref().filter(|_| !record.earlier.is_empty()) else {
         return Ok(Left::default());
     };
     let kubernetes = connect_api(site).await?;
     let nodes = retry_within(timeout, || kubernetes.nodes()).await?;
     let wanted = site.plan.kubernetes;
-    let settings_changed = |node: &NodePlan| {
+    let is_upgrading = record.before().is_some_and(|it| it.kubernetes != wanted);
+    let has_other_flags = |node: &NodePlan| {
         let now = record.plan.as_ref();
+        let now = now.filter(|now| now.node(&node.name).is_some());
         now.is_some_and(|now| now.settings(node) != site.plan.settings(node))
     };
     // Nodes are checked concurrently, because one that is off takes the whole connection timeout.
     let joins = site.plan.nodes.iter().filter(|node| node.joins());
     let checks = joins.map(async |node| {
         let known = nodes.iter().find(|known| known.name == node.name.as_str());
-        let must_recreate = match known {
-            Some(known) if known.ready => false,
+        let stuck = match known {
+            Some(known) if known.ready => None,
             Some(known) => {
                 let kubelet = session(site, &node.name)?.script("kubelet --version");
                 let own = version(kubelet.deadline(ASK)).await;
-                own.is_some_and(|own| is_stuck(known, own, wanted, settings_changed(node)))
+                own.and_then(|own| how_stuck(known, own, wanted))
             }
-            None => has_other_version(site, &image, node).await?,
+            None if is_upgrading && has_other_flags(node) => Some(Stuck::Unusable),
+            None => (has_other_version(site, image, node).await?).then_some(Stuck::Unusable),
         };
-        Ok::<_, ReconcileError>(must_recreate.then(|| node.name.clone()))
+        Ok::<_, ReconcileError>((node, stuck))
     });
-    let outside = try_on_nodes(checks).await?;
-    let is_later = |node: &NodeStatus| {
-        KubernetesVersion::any(&node.kubelet).is_some_and(|kubelet| kubelet > wanted)
+    let checked = try_on_nodes(checks).await?;
+    let names = |how: Stuck| {
+        let stuck = checked.iter().filter(|(_, stuck)| *stuck == Some(how));
+        stuck.map(|(node, _)| node.name.clone()).collect()
     };
     Ok(Left {
         outdated: outdated(&site.plan, &nodes),
-        outside: outside.into_iter().flatten().collect(),
-        back: nodes.iter().any(is_later),
+        unusable: names(Stuck::Unusable),
+        half_upgraded: names(Stuck::HalfUpgraded),
+        back: has_later_node(&site.plan, &nodes),
     })
 }
 
@@ -211,17 +226,25 @@ pub(crate) async fn has_other_version(
     Ok(is_up && version(kubeadm).await.is_some_and(|own| own != wanted))
 }
 
-/// True if a NotReady node will not recover by itself, judged by its `own` kubelet version. The kubelet of a
-/// control-plane node talks only to its own API server. If that does not start, the Node keeps showing the old version.
-fn is_stuck(
+/// See the fields of [`Left`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stuck {
+    Unusable,
+    HalfUpgraded,
+}
+
+/// Why a NotReady node may not recover by itself, judged by its `own` kubelet version. The kubelet of a control-plane
+/// node talks only to its own API server. If that does not start, the Node keeps showing the old version.
+fn how_stuck(
     known: &NodeStatus,
     own: KubernetesVersion,
     wanted: KubernetesVersion,
-    settings_changed: bool,
-) -> bool {
-    let is_half_way = own == wanted && known.kubelet != wanted.tag();
-    // With unchanged flags and patches, the node may only be slow.
-    own > wanted || (is_half_way && settings_changed)
+) -> Option<Stuck> {
+    let is_half_upgraded = own == wanted && known.kubelet != wanted.tag();
+    match own > wanted {
+        true => Some(Stuck::Unusable),
+        false => is_half_upgraded.then_some(Stuck::HalfUpgraded),
+    }
 }
 
 /// The version at the end of a command's output, as in `Kubernetes v1.36.3`; none if the command fails.
@@ -326,25 +349,24 @@ pub(crate) mod tests {
     fn a_node_that_did_not_come_up_is_stuck() {
         let versions: Vec<_> = Versions::known().built.keys().copied().collect();
         let (old, new) = (versions[0], versions[1]);
-        for (shown, own, wanted, settings_changed, stuck) in [
+        for (shown, own, wanted, stuck) in [
             // Rollback.
-            (old, new, old, false, true),
-            (new, new, old, false, true),
-            (old, old, old, false, false),
+            (old, new, old, Some(Stuck::Unusable)),
+            (new, new, old, Some(Stuck::Unusable)),
+            (old, old, old, None),
             // Upgrade.
-            (old, new, new, true, true),
-            (old, new, new, false, false),
-            (new, new, new, true, false),
-            (old, old, new, true, false),
+            (old, new, new, Some(Stuck::HalfUpgraded)),
+            (new, new, new, None),
+            (old, old, new, None),
         ] {
             let known = NodeStatus {
                 kubelet: shown.tag(),
                 ..NodeStatus::default()
             };
-            let result = is_stuck(&known, own, wanted, settings_changed);
             assert_eq!(
-                result, stuck,
-                "{shown}, {own}, {wanted}, {settings_changed}"
+                how_stuck(&known, own, wanted),
+                stuck,
+                "{shown}, {own}, {wanted}"
             );
         }
     }

@@ -103,6 +103,10 @@ pub enum Action {
     InstallAddons,
     /// Applies changed flags, patches, volumes, files and kubelet settings to the running node.
     Reconfigure(NodeName),
+    /// Applies only etcd's changed flags and patches. It needs no write to etcd, and no API.
+    ReconfigureEtcd(NodeName),
+    /// Lets a full etcd accept writes again.
+    ClearAlarm,
 }
 
 /// Defines the actions' names and a list of them. Tests use the list to find an action that has no test, or no entry in
@@ -167,6 +171,8 @@ impl Action {
         Self::Manifests => "manifests",
         Self::InstallAddons => "install add-ons",
         Self::Reconfigure(_) => "reconfigure",
+        Self::ReconfigureEtcd(_) => "reconfigure etcd",
+        Self::ClearAlarm => "clear alarm",
     }
 
     /// The action's node, or `None` for a cluster-wide action.
@@ -196,6 +202,7 @@ impl Action {
             | Self::Repoint(node)
             | Self::Upgrade(node)
             | Self::Reconfigure(node)
+            | Self::ReconfigureEtcd(node)
             | Self::Kubeconfig(node)
             | Self::FoundEtcd(node)
             | Self::JoinEtcd(node)
@@ -207,6 +214,7 @@ impl Action {
             | Self::Label(node) => Some(node),
             Self::AwaitEtcd(_)
             | Self::AwaitApi
+            | Self::ClearAlarm
             | Self::Connectivity
             | Self::Trust
             | Self::Endpoint
@@ -307,6 +315,10 @@ impl Action {
                     "{node}: apply the new settings, restart kubelet and the changed static pods"
                 )
             }
+            Self::ReconfigureEtcd(node) => {
+                format!("{node}: apply etcd's new settings, and restart its member")
+            }
+            Self::ClearAlarm => "clear etcd's NOSPACE alarm".to_owned(),
             Self::Addons => "roll out CoreDNS and kube-proxy, one pod at a time".to_owned(),
             Self::Kubeconfig(node) => format!("{node}: fetch the kubeconfig"),
             Self::FoundEtcd(node) => format!("{node}: create etcd's CA and first member"),

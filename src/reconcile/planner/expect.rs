@@ -12,7 +12,7 @@ use regent_model::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
 use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
 use crate::actions::addons;
-use crate::observe::state::kubeadm::{KEYS, files_of_joined_node};
+use crate::observe::state::kubeadm::{KEYS, SECRETS_KEY, files_of_joined_node};
 use crate::observe::state::{
     Api, ApiObservation, Inside, InstalledAddon, Kubeconfig, NodeObservation, ObservedState, Stage,
 };
@@ -80,8 +80,7 @@ impl ApiObservation {
 
 impl ObservedState {
     /// Applies the effect of a successful action.
-    #[cfg(test)]
-    pub(super) fn expect(&mut self, wanted: &Plan, action: &Action) {
+    pub(crate) fn expect(&mut self, wanted: &Plan, action: &Action) {
         self.expect_all(&wanted.indexed(), std::slice::from_ref(action));
     }
 
@@ -170,7 +169,18 @@ impl ObservedState {
             }
             Action::Drain(node) => self.leaves(node, Some(Leaving::Drained)),
             Action::Stay(node) => self.leaves(node, None),
-            Action::Connectivity | Action::Reconfigure(_) => {}
+            Action::Connectivity | Action::ReconfigureEtcd(_) => {}
+            Action::Reconfigure(node) => {
+                if wanted.node(node).is_some_and(|it| !it.secrets.is_none()) {
+                    let files = &mut self.guest_mut(node).kubeadm.files;
+                    files.insert(SECRETS_KEY.to_owned());
+                }
+            }
+            Action::ClearAlarm => {
+                for status in self.etcd.statuses.values_mut() {
+                    status.errors.clear();
+                }
+            }
             Action::Trust => self.trust_next(),
             Action::Authority(node) => self.guest_mut(node).ca = Some(CA.to_owned()),
             Action::Balance(node) => {

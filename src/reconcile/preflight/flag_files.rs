@@ -1,11 +1,14 @@
-//! Checks that a node which is created will have the files that its flags name.
+//! Checks that a node which is created, now or later, will have the files that its flags name.
 //!
 //! A new node has its image's files, those that regent and kubeadm write, and those that regent copies from a
 //! control-plane peer (`recipe::owners_files`). A component that lacks a file does not start.
 
+use std::collections::BTreeSet;
+
 use camino::Utf8Path;
 use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::{Site, SkippableCheck};
+use regent_model::name::NodeName;
 use regent_model::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadm_credential, is_output_flag};
 
 use super::node_addresses::{Setting, extra_args, patches};
@@ -118,7 +121,9 @@ pub(super) async fn check(
     kubernetes: Option<&Kubernetes>,
     scope: &Scope<'_>,
 ) -> Vec<Obstacle> {
-    let (plan, created) = (scope.wanted, scope.created());
+    let (plan, mut created) = (scope.wanted, scope.configured());
+    // Any other node may be recreated with these flags. A host node's own files are checked when it is reconfigured.
+    created.retain(|node| scope.joining.contains(&node.name) || node.kind().is_recreatable());
     let (of_kubelet, of_static_pods): (Vec<_>, Vec<_>) = foreign_files(plan, &created)
         .into_iter()
         .partition(|it| it.component == "kubelet");
@@ -138,7 +143,15 @@ pub(super) async fn check(
     let may_copy = !of_static_pods.is_empty() || plan.adopted().next().is_some();
     match (kubernetes, scope.recorded) {
         (Some(kubernetes), Some(now)) if creates_control_plane && may_copy => {
-            obstacles.extend(from_peer(site, kubernetes, (now, plan), &of_static_pods).await);
+            let is_running = |node: &&NodePlan| {
+                node.role == NodeRole::ControlPlane && now.node(&node.name).is_some()
+            };
+            let running = created.iter().copied().filter(is_running);
+            let reconfigured = running.filter(|node| scope.reconfigured.contains(&node.name));
+            let reconfigured = reconfigured.map(|node| node.name.clone()).collect();
+            let plans = (now, plan);
+            obstacles
+                .extend(on_peers(site, kubernetes, plans, &of_static_pods, reconfigured).await);
         }
         // A cluster that began from a backup has the backup's files.
         (_, None) if site.provider.nodes().await.is_ok_and(|it| it.is_empty()) => {
@@ -149,12 +162,14 @@ pub(super) async fn check(
     obstacles
 }
 
-/// Checks that new flags name files that are copied, and that the peer has everything that is copied.
-async fn from_peer(
+/// Checks that new flags name files that are copied, and that everything that is copied is on the node that it is copied
+/// from, and on the other `peers`.
+async fn on_peers(
     site: &Site,
     kubernetes: &Kubernetes,
     (now, wanted): (&Plan, &Plan),
     settings: &[Setting<'_>],
+    mut peers: BTreeSet<NodeName>,
 ) -> Vec<Obstacle> {
     let (Ok(mut copied), Ok(peer)) = futures::join!(
         kubernetes.read_by_servers(),
@@ -182,15 +197,18 @@ async fn from_peer(
     }
     needed.sort();
     needed.dedup();
-    let missing = failing(site, &peer, "test -e", needed.iter().map(String::as_str)).await;
-    obstacles.extend(missing.into_iter().map(|path| {
-        Obstacle::new(
-            CONCERN,
-            Some(&peer),
-            format!("{path} is missing; a flag or volume of the control plane names it, and new nodes get it from this node"),
-            "put it on every control-plane node",
-        )
-    }));
+    peers.insert(peer);
+    for peer in &peers {
+        let missing = failing(site, peer, "test -e", needed.iter().map(String::as_str)).await;
+        obstacles.extend(missing.into_iter().map(|path| {
+            Obstacle::new(
+                CONCERN,
+                Some(peer),
+                format!("{path} is missing; a flag or volume of the control plane names it, and new nodes get it from a running one"),
+                "put it on every control-plane node",
+            )
+        }));
+    }
     obstacles
 }
 

@@ -112,7 +112,8 @@ impl<'a> Scope<'a> {
         for node in record.nodes() {
             existing.entry(node.name.as_str()).or_insert(node);
         }
-        let mut recreated: BTreeSet<_> = recreation::others(recorded, wanted).into_iter().collect();
+        let mut recreated: BTreeSet<_> =
+            recreation::resized(recorded, wanted).into_iter().collect();
         recreated.extend(request.recreate.iter().cloned());
         let mut upgraded = BTreeSet::new();
         if request.may_find_outdated_nodes(record) {
@@ -120,7 +121,7 @@ impl<'a> Scope<'a> {
                 match upgrade::is_in_place(wanted, version) {
                     true => upgraded.insert(name),
                     // A downgrade of such a node is refused as an obstacle.
-                    false if planned.node(&name).is_some_and(NodePlan::changes_in_place) => false,
+                    false if planned.node(&name).is_some_and(NodePlan::upgrades_in_place) => false,
                     false => recreated.insert(name),
                 };
             }
@@ -158,7 +159,7 @@ impl<'a> Scope<'a> {
             leaving,
             upgraded,
             reconfigured: (reconfiguration::pending(record, wanted).iter())
-                .map(|node| node.name.clone())
+                .map(|pending| pending.node.name.clone())
                 .collect(),
             in_flux: !added.is_empty() || nodes.iter().any(|node| node.leaving.is_some()),
             joining: &added | &recreated,
@@ -211,8 +212,7 @@ impl<'a> Scope<'a> {
     /// The plans of the nodes that get the wanted settings: by joining, or in place.
     pub(super) fn configured(&self) -> Vec<&'a NodePlan> {
         let gets_them = |it: &&NodePlan| {
-            self.joining.contains(&it.name)
-                || (it.changes_in_place() && self.reconfigured.contains(&it.name))
+            self.joining.contains(&it.name) || self.reconfigured.contains(&it.name)
         };
         self.wanted.nodes.iter().filter(gets_them).collect()
     }

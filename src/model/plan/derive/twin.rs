@@ -97,7 +97,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     (twin.network.cni, twin.network.endpoint_called) = (PodNetwork::Bridge, None);
     let mut names = BTreeSet::new();
     for node in &mut twin.nodes {
-        node.in_place = node.changes_in_place();
+        node.in_place = node.upgrades_in_place();
         (node.machine, node.adopted) = (None, false);
         node.install = crate::config::Install::Container;
         node.architecture = crate::config::Architecture::Amd64;

@@ -79,7 +79,7 @@ pub struct NodePlan {
     /// Its server's CPU architecture.
     #[serde(default, skip_serializing_if = "Architecture::is_amd64")]
     pub architecture: Architecture,
-    /// In a twin, whether the node stands for a host node, and so is upgraded and reconfigured in place.
+    /// In a twin, whether the node stands for a host node, and so is upgraded in place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
     /// Its /24 of the pod range. `None` if it runs no pods, or another CNI plugin assigns addresses.

@@ -11,10 +11,10 @@ use regent_model::plan::{ComponentSettings, NodePlan, NodeRole, Plan};
 use regent_store::image::NodeImage;
 use serde_json::{Value, json};
 
-use super::{change, components};
+use super::change;
 use crate::ReconcileError;
 use crate::actions::control_plane::random_secrets;
-use crate::actions::restart::STAGING;
+use crate::actions::restart::{STAGING, components};
 use crate::actions::{in_place, kubeadm};
 use crate::lookup::{node_file, read_text, session};
 

@@ -1,8 +1,10 @@
 //! Restarts a node with its new settings, and judges whether it has come up.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use regent_infra::node::script_file;
 use regent_infra::provider::Capabilities;
 use regent_infra::site::Site;
@@ -11,10 +13,10 @@ use regent_model::plan::render::etcd_weight;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 use regent_model::wait::{Late, Wait};
 
-use super::{Changes, refused};
+use super::{Changes, Part, refused};
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
-use crate::actions::restart::{ETCD, STAGING, components, with_staged_files};
+use crate::actions::restart::{ETCD, STAGING, with_staged_files};
 use crate::lookup::{api_server, connect_api, session};
 use crate::observe::observe_etcd;
 use crate::operations::rotate;
@@ -32,6 +34,7 @@ pub(super) async fn with_new_files(
     site: &Site,
     node: &NodePlan,
     changes: &Changes,
+    part: Part,
 ) -> Result<(), ReconcileError> {
     let (name, session) = (&node.name, session(site, &node.name)?);
     if changes.pods.contains(&ETCD) {
@@ -48,16 +51,17 @@ pub(super) async fn with_new_files(
         claim.run().await?;
     }
     let limit = Capabilities::of(&site.plan).timeouts.kubelet_upgrade;
-    let healthy = await_health(site, node, limit);
+    let healthy = await_health(site, node, part, limit);
     let restarted = with_staged_files(site, node, &changes.files, &changes.pods, limit, healthy);
     let Err(late) = restarted.await? else {
         raise_adopted_etcd_weight(site, node).await?;
-        if node.role == NodeRole::ControlPlane {
-            rotate::await_api_server(site, node, 0.0).await?;
-        }
-        return Ok(());
+        return match (node.role, part) {
+            (NodeRole::ControlPlane, Part::All) => rotate::await_api_server(site, node, 0.0).await,
+            (NodeRole::ControlPlane, Part::Etcd) => await_api_server_or_alarm(site, node).await,
+            _ => Ok(()),
+        };
     };
-    let state = match await_health(site, node, limit).await {
+    let state = match await_health(site, node, part, limit).await {
         Ok(()) => "the node is back at its previous settings".to_owned(),
         Err(still) => format!("the node has its previous files again, but {}", still.last),
     };
@@ -72,6 +76,19 @@ pub(super) async fn with_new_files(
             "{state}; correct cluster.yaml and run `regent up`, or undo the change with `regent rollback`"
         ),
     ))
+}
+
+/// Waits for the node's API server, unless etcd is or becomes full. The API server may then need a write to get ready.
+async fn await_api_server_or_alarm(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    let alarm = pin!(async {
+        while !observe_etcd(site, &[]).await.is_full() {
+            node_time::sleep(PAUSE).await;
+        }
+    });
+    match select(alarm, pin!(rotate::await_api_server(site, node, 0.0))).await {
+        Either::Left(((), _)) => Ok(()),
+        Either::Right((ready, _)) => ready,
+    }
 }
 
 /// An adopted node runs no service of regent's, so its etcd keeps the weight only as long as this pod.
@@ -103,10 +120,15 @@ impl From<String> for Unhealthy {
 }
 
 /// Waits until the node is healthy. Gives up early on a component that keeps exiting.
-async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(), Late> {
+async fn await_health(
+    site: &Site,
+    node: &NodePlan,
+    part: Part,
+    limit: Duration,
+) -> Result<(), Late> {
     let (wait, mut exits) = (Wait::new(limit, PAUSE), BTreeSet::new());
     loop {
-        let Err(Unhealthy { why, exited }) = is_stable(site, node).await else {
+        let Err(Unhealthy { why, exited }) = is_stable(site, node, part).await else {
             return Ok(());
         };
         exits.extend(exited.clone());
@@ -122,10 +144,10 @@ async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(
 }
 
 /// Checks that the node is healthy twice in a row, with the same processes.
-async fn is_stable(site: &Site, node: &NodePlan) -> Result<(), Unhealthy> {
-    let first = processes_if_healthy(site, node).await?;
+async fn is_stable(site: &Site, node: &NodePlan, part: Part) -> Result<(), Unhealthy> {
+    let first = processes_if_healthy(site, node, part).await?;
     node_time::sleep(STABLE).await;
-    let second = processes_if_healthy(site, node).await?;
+    let second = processes_if_healthy(site, node, part).await?;
     let restarted = first.lines().zip(second.lines()).find(|(a, b)| a != b);
     match restarted.and_then(|(line, _)| line.split(' ').next()) {
         Some(component) => Err(format!("{component} keeps restarting").into()),
@@ -134,9 +156,15 @@ async fn is_stable(site: &Site, node: &NodePlan) -> Result<(), Unhealthy> {
 }
 
 /// Returns a line with the name and process ID of each component.
-async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Unhealthy> {
+async fn processes_if_healthy(
+    site: &Site,
+    node: &NodePlan,
+    part: Part,
+) -> Result<String, Unhealthy> {
     let failed = |error: ReconcileError| chain(&error);
-    let arguments = [STAGING, "kubelet"].into_iter().chain(components(node));
+    let arguments = [STAGING, "kubelet"]
+        .into_iter()
+        .chain(part.components(node));
     let script =
         script_file!("../../scripts/print-component-processes.sh").with_arguments(arguments);
     let command = session(site, &node.name).map_err(failed)?.script(script);
@@ -152,6 +180,15 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     if !needs_api && let Some(missing) = missing {
         return Err(missing);
     }
+    // No API server on this node shows whether its member serves.
+    if part == Part::Etcd || node.role == NodeRole::Etcd {
+        return match observe_etcd(site, &[]).await.is_healthy_on(node) {
+            true => Ok(stdout.into_owned()),
+            false => Err("its etcd member does not answer, or has no leader"
+                .to_owned()
+                .into()),
+        };
+    }
     let kubernetes = match node.role {
         NodeRole::ControlPlane => api_server(site, node).await,
         _ => connect_api(site).await.map_err(Into::into),
@@ -165,7 +202,7 @@ async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Un
     }
     let nodes = kubernetes.nodes().await.map_err(|error| chain(&error))?;
     let mut nodes = nodes.iter();
-    match !node.joins() || nodes.any(|known| known.name == node.name.as_str() && known.ready) {
+    match nodes.any(|known| known.name == node.name.as_str() && known.ready) {
         true => Ok(stdout.into_owned()),
         false => Err("its Node is not Ready".to_owned().into()),
     }

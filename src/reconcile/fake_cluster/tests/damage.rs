@@ -13,8 +13,9 @@ use crate::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
 /// scenarios cover those for an external etcd and for add-ons with images.
-const ELSEWHERE: [&str; 16] = [
+const ELSEWHERE: [&str; 18] = [
     "add-ons",
+    "clear alarm",
     "configuration",
     "drain",
     "found etcd",
@@ -23,6 +24,7 @@ const ELSEWHERE: [&str; 16] = [
     "kubelet access",
     "labels",
     "reconfigure",
+    "reconfigure etcd",
     "recover etcd",
     "revive etcd",
     "save",

@@ -277,7 +277,7 @@ fn a_flag_with_one_nodes_address_is_refused() {
 }
 
 #[test]
-fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
+fn a_flags_file_must_exist_on_every_node_before_the_first_changes() {
     on_cluster(3, 0, async |bench| {
         let with = |path: &str| {
             bench.planned(|spec| {
@@ -288,9 +288,12 @@ fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
         let (elsewhere, copied) = (with("/srv/oidc.crt"), with("/etc/kubernetes/pki/oidc.crt"));
         let words = ["/srv/oidc.crt, which a new node would not have"];
         assert_refused(&bench, bench.up_to(&elsewhere), &words).await;
-        let words = ["m1: /etc/kubernetes/pki/oidc.crt is missing"];
+        let words = ["m1, m2, m3: /etc/kubernetes/pki/oidc.crt is missing"];
         assert_refused(&bench, bench.up_to(&copied), &words).await;
-        bench.write("m1", "etc/kubernetes/pki/oidc.crt", "the only copy");
+        for node in ["m1", "m2", "m3"] {
+            assert_contains(&dry_run(&bench, &copied).await, node);
+            bench.write(node, "etc/kubernetes/pki/oidc.crt", "a copy");
+        }
         assert_eq!(dry_run(&bench, &copied).await, "");
     });
 }

@@ -11,7 +11,7 @@ use crate::Outcome;
 use crate::fake_cluster::bench::Bench;
 use crate::fixture::assert_fails;
 
-/// The nodes that a flag affects are recreated one at a time, after kubeadm's configuration is updated. An unencrypted
+/// The nodes that a flag affects are reconfigured one at a time, after kubeadm's configuration is updated. An unencrypted
 /// cluster starts to encrypt Secrets this way, and no API server meets a Secret that it cannot read.
 #[test]
 fn flags_and_encryption_come_node_by_node() {
@@ -27,7 +27,7 @@ fn flags_and_encryption_come_node_by_node() {
             let keys = encryption_keys(&fs::read_to_string(file(node)).unwrap()).unwrap();
             Vec::from_iter(keys.iter().map(|key| key.number()))
         };
-        // Killed while the first node is recreated: it still writes Secrets as the others do.
+        // Killed while the first node changes: it still writes Secrets as the others do.
         let begun = poll_every(10, || file("m1").exists());
         kill_when(begun, bench.up_to(&plan)).await;
         assert_eq!(keys("m1"), [0, 1]);
@@ -35,12 +35,7 @@ fn flags_and_encryption_come_node_by_node() {
         assert_eq!(["m1", "m2", "m3"].map(keys), [[1], [1], [1]]);
         assert_eq!(bench.truth.sealed(), "key1");
         bench.assert_steps(&["configuration"]);
-        let after = bench.truth.members();
-        let same = before
-            .iter()
-            .zip(&after)
-            .filter(|(old, new)| old.id == new.id);
-        assert_eq!((after.len(), same.count()), (3, 0));
+        assert_eq!(bench.truth.members(), before);
         let path = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
         let stored = bench.truth.object(path)["data"]["ClusterConfiguration"].to_string();
         assert!(stored.contains("scheduler:\\n  extraArgs:"), "{stored}");

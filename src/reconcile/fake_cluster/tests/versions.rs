@@ -110,7 +110,7 @@ fn set_proxy_image(bench: &Bench) -> String {
 }
 
 /// A client uses an API that the next version removes, and a pod has no controller. Both are refused before API servers
-/// are recreated for the flag, which would erase their record of the API's use.
+/// restart for the flag, which would erase their record of the API's use.
 async fn are_refused_first(bench: &Bench, newer: &Plan) {
     let newer = &bench.planned(|spec| {
         spec.kubernetes = newer.kubernetes;
@@ -193,19 +193,20 @@ async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
     fs::remove_file(full).unwrap();
 }
 
-/// A node whose API server does not start with the new version is recreated: on a rollback, or on a retry with other
-/// flags.
+/// A node whose API server does not start with the new version is recreated on a rollback. On a retry, it gets the
+/// corrected flags in place.
 #[test]
 fn a_failed_node_blocks_neither_rollback_nor_retry() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 0).await;
         let corrected = bench.planned(|spec| {
             spec.kubernetes = newer.kubernetes;
-            spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
+            spec.kubeadm.extra_args.api_server = [("mended".to_owned(), "true".to_owned())].into();
         });
-        for way in [&bench.truth.plan, &corrected] {
+        for (way, recreates) in [(&bench.truth.plan, true), (&corrected, false)] {
             m1_does_not_come_up(&bench, &newer).await;
             assert_eq!(bench.up_to(way).await.unwrap(), Outcome::Changed);
+            assert_eq!(bench.steps().contains("remove"), recreates);
             assert_is_of(&bench, way).await;
         }
     });

@@ -1,7 +1,7 @@
 //! The health check of etcd: quorum, members and alarms.
 
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, Plan};
+use regent_model::plan::Plan;
 
 use super::{join_problems, listed, names};
 use crate::observe::state::ObservedState;
@@ -12,14 +12,7 @@ pub(crate) fn failed_members(plan: &Plan, observed: &ObservedState) -> Vec<NodeN
     if !etcd.quorum || plan.existing_etcd.is_some() {
         return Vec::new();
     }
-    let is_healthy = |node: &NodePlan| {
-        let status = etcd.statuses.get(&node.name);
-        let member = etcd.member(node).filter(|member| !member.learner);
-        member.zip(status).is_some_and(|(member, status)| {
-            status.id == member.id && status.cluster == etcd.cluster && status.leader != 0
-        })
-    };
-    let failed = plan.etcd_nodes().filter(|node| !is_healthy(node));
+    let failed = plan.etcd_nodes().filter(|node| !etcd.is_healthy_on(node));
     names(failed).cloned().collect()
 }
 
@@ -68,7 +61,7 @@ fn alarms(plan: &Plan, observed: &ObservedState) -> Option<String> {
     let alarms = listed("alarm", alarms)?;
     // regent does not maintain an existing etcd.
     Some(
-        match alarms.contains("NOSPACE") && plan.existing_etcd.is_none() {
+        match observed.etcd.is_full() && plan.existing_etcd.is_none() {
             true => format!("{alarms}; run `regent etcd defrag` to free space and clear the alarm"),
             false => alarms,
         },

@@ -89,6 +89,21 @@ impl Etcd {
         silent.map(|member| member.name.as_str()).collect()
     }
 
+    /// Whether etcd has reached its quota, and refuses writes until the alarm is cleared.
+    pub(crate) fn is_full(&self) -> bool {
+        let mut errors = self.statuses.values().flat_map(|status| &status.errors);
+        errors.any(|error| error.contains(etcd::NO_SPACE))
+    }
+
+    /// Whether a node's member votes, answers and follows a leader.
+    pub(crate) fn is_healthy_on(&self, node: &NodePlan) -> bool {
+        let member = self.member(node).filter(|member| !member.learner);
+        let status = self.statuses.get(&node.name);
+        member.zip(status).is_some_and(|(member, status)| {
+            status.id == member.id && status.cluster == self.cluster && status.leader != 0
+        })
+    }
+
     /// Whether a member is the leader.
     pub fn leads(&self, member: &Member) -> bool {
         let mut statuses = self.statuses.values();

@@ -219,6 +219,8 @@ impl Model {
             | Action::Label(_)
             | Action::Upgrade(_)
             | Action::Reconfigure(_)
+            | Action::ReconfigureEtcd(_)
+            | Action::ClearAlarm
             | Action::Addons
             | Action::Authority(_)
             | Action::Init(_)
