@@ -203,10 +203,11 @@ pub fn new_clusters() -> Vec<Journey> {
             Release(conversion::the_other_nodes_are_converted_by_the_top_level_key),
             Release(conversion::a_server_leaves_from_the_middle_of_the_list),
         },
-        journey! { "old-servers", 2 minutes, Sequential,
+        journey! { "old-servers", 3 minutes, Sequential,
             Fixture(released::one_server_is_bare),
             Long(released::a_server_of_release_0_1_keeps_working),
             Long(released::a_server_of_97d9e291_keeps_working),
+            Long(released::a_server_of_release_0_2_keeps_working),
         },
     ]
 }

@@ -13,8 +13,8 @@ use crate::harness::rack::systems::DEBIAN;
 use crate::harness::servers::{ENDPOINT, FIRST, Servers};
 use crate::scenarios::backup::FROM_BACKUP;
 
-/// Release 0.1.0, and the commit from which every `main` is released.
-const RELEASES: [&str; 2] = ["20facab", "97d9e291"];
+/// Release 0.1.0, the commit from which every `main` is released, and release 0.2.0.
+const RELEASES: [&str; 3] = ["20facab", "97d9e291", "221c9aa5"];
 
 const NODES: [&str; 3] = ["lb1", "m1", "w1"];
 
@@ -61,6 +61,10 @@ pub fn a_lab_of_release_0_1_keeps_working(lab: &Lab) -> Result {
 
 pub fn a_lab_of_97d9e291_keeps_working(lab: &Lab) -> Result {
     take_over_a_lab(lab, RELEASES[1])
+}
+
+pub fn a_lab_of_release_0_2_keeps_working(lab: &Lab) -> Result {
+    take_over_a_lab(lab, RELEASES[2])
 }
 
 /// The released binary makes a lab, a snapshot and a backup. The current one runs the lab and restores the snapshot without
@@ -185,6 +189,12 @@ pub fn a_server_of_release_0_1_keeps_working(servers: &Servers) -> Result {
 /// Its node is the server itself, which has a host record.
 pub fn a_server_of_97d9e291_keeps_working(servers: &Servers) -> Result {
     take_over_a_server(servers, RELEASES[1])?;
+    remove_the_host_node(servers)
+}
+
+/// Its node is the server itself. The journey `conversion` has this release's container nodes.
+pub fn a_server_of_release_0_2_keeps_working(servers: &Servers) -> Result {
+    take_over_a_server(servers, RELEASES[2])?;
     remove_the_host_node(servers)
 }
 
