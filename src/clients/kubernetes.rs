@@ -53,7 +53,7 @@ use expiry::Expiry;
 pub use expiry::check_admin_kubeconfig;
 pub use foreign::installs_cni;
 pub use forwarded::forwarded_kubeconfig;
-pub use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
+pub use inventory::{BlockedDrain, Confidence, DataKind, EvictionObstacle, Inventory, LocalData};
 pub use inventory::{HOSTNAME, Risk, RiskKind, TemplateCache};
 pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{

@@ -77,7 +77,7 @@ impl Opened {
     }
 
     /// The part of `wanted` that can be observed: the nodes whose host keys the lab has.
-    pub fn known(&self, wanted: &Plan) -> Plan {
+    pub fn observable_part(&self, wanted: &Plan) -> Plan {
         let hosts = &self.lab.secrets().hosts;
         let mut known = wanted.clone();
         known.nodes.retain(|node| hosts.contains_key(&node.name));

@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 use regent_adopt::limits::Operation;
 use regent_reconcile::preflight::{Rotation, require_for_rotation};
-use regent_reconcile::{self as reconcile, Authorities, Rotated, Signed};
+use regent_reconcile::{self as reconcile, Authorities, Rotated, SigningKeyRotation};
 
 use super::{CommandError, LockMode, Session, limits};
 
@@ -35,7 +35,7 @@ pub fn secrets_key(session: &Session) -> Result<Rotated, CommandError> {
 pub fn service_account_key(
     session: &Session,
     token_lifetime: Option<SignedDuration>,
-) -> Result<Signed, CommandError> {
+) -> Result<SigningKeyRotation, CommandError> {
     let left = "all tokens are still valid; run `regent rotate service-account-key` to resume";
     session.on_site(left, LockMode::Change, async |site| {
         limits::require(&site, Operation::Rotate).await?;

@@ -248,7 +248,7 @@ pub(super) async fn drive(
                     if done == Outcome::Changed {
                         outcome = done;
                     }
-                    run.after(action);
+                    run.record_success(action);
                     // The node will be replaced, so its earlier failures no longer matter.
                     if matches!(action, Action::SetAside(_)) {
                         failed.retain(|(of, _): &(Option<NodeName>, _)| of.as_ref() != node);

@@ -251,7 +251,7 @@ impl ReconcileError {
     }
 
     /// The error for an etcd member that has not caught up.
-    pub(crate) fn behind(node: &NodeName, Late { after, last }: Late) -> Self {
+    pub(crate) fn not_caught_up(node: &NodeName, Late { after, last }: Late) -> Self {
         let node = node.clone();
         Self::Behind { node, after, last }
     }

@@ -128,7 +128,7 @@ fn append_line(file: &Utf8Path, line: &str) -> std::io::Result<()> {
 }
 
 /// Kills this process if a failpoint is set at this moment of the action.
-pub(super) fn pass(action: &impl fmt::Display, moment: Moment) {
+pub(super) fn kill_if_set(action: &impl fmt::Display, moment: Moment) {
     if let Some(set) = CONFIGURED.as_ref()
         && set.hit(&action.to_string(), moment)
     {

@@ -54,8 +54,8 @@ pub use operations::replace::replace;
 pub use operations::rolling::check_before_build;
 pub use operations::rolling::{UpOptions, up};
 pub use operations::rotate::{
-    Authorities, Rotated, Signed, require_complete_record, rotate_authorities, rotate_secrets_key,
-    rotate_service_account_key,
+    Authorities, Rotated, SigningKeyRotation, require_complete_record, rotate_authorities,
+    rotate_secrets_key, rotate_service_account_key,
 };
 pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
 pub use operations::user_kubeconfig::{ADMINISTRATORS, kubeconfig};

@@ -28,7 +28,7 @@ pub(super) async fn domains(site: &Site) -> Result<Domains, ReconcileError> {
 }
 
 /// Returns the planned nodes that do not answer on SSH now.
-pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
+pub(super) async fn silent_nodes(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
     // The kernel takes three seconds to report a lab node that is off. A server may answer whatever its state.
     let mut states = None;
     if !Capabilities::of(&site.plan).existing_servers {
@@ -90,7 +90,7 @@ pub(super) fn changed_if(changed: bool) -> Outcome {
 }
 
 /// Whether a script exits with status 0 on a node.
-pub(super) async fn holds(
+pub(super) async fn script_succeeds(
     site: &Site,
     name: &NodeName,
     script: impl Into<String>,
@@ -157,7 +157,7 @@ pub(super) fn planned<'a>(site: &'a Site, name: &NodeName) -> Result<&'a NodePla
 }
 
 /// Returns the plan of a node that is planned or being removed.
-pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileError> {
+pub(super) fn planned_or_leaving(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileError> {
     let recorded = || {
         site.lab
             .with_record(|it| it.plan.as_ref()?.node(name).cloned())
@@ -167,7 +167,7 @@ pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileE
 }
 
 /// Returns the nodes of the last applied plan that the current plan no longer has.
-pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
+pub(super) fn leaving_nodes(site: &Site) -> Vec<NodePlan> {
     let plan = site.plan.indexed();
     site.lab.with_record(|record| {
         let recorded = record.plan.iter().flat_map(|plan| &plan.nodes);

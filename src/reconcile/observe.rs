@@ -7,8 +7,8 @@ mod certificates;
 pub(super) mod disks;
 pub(super) mod health;
 mod identity;
-pub(super) mod look;
 mod members;
+pub(super) mod node;
 mod owners_addons;
 pub(super) mod state;
 
@@ -110,14 +110,14 @@ impl ObserveTimeouts {
     }
 
     /// Whether the kernel at `address` itself answers. "No route to host" comes from another machine.
-    pub(super) async fn lives(self, address: Ipv4Addr) -> bool {
+    pub(super) async fn kernel_answers(self, address: Ipv4Addr) -> bool {
         let answer = self.probe_kernel(address).await;
         matches!(answer, Some(Ok(()) | Err(ErrorKind::ConnectionRefused)))
     }
 
     /// Awaits a response from the machine at `address` for up to `limit`, but only while its kernel answers. Returns
     /// `None` on a timeout.
-    pub(super) async fn heard<T>(
+    pub(super) async fn answer_within<T>(
         self,
         address: Ipv4Addr,
         limit: Duration,
@@ -207,7 +207,7 @@ async fn nodes(
             NodeRole::Worker => of_workers,
             _ => timeouts,
         };
-        let inside = match look::at(session, node, &site.plan, timeouts).await {
+        let inside = match node::observe_node(session, node, &site.plan, timeouts).await {
             Ok(guest) => Inside::Answers(Box::new(guest)),
             Err(error) => Inside::Silent(chain(&error)),
         };

@@ -162,7 +162,9 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
 
 /// Waits for kubeadm runs that an earlier `up` started.
 fn await_kubeadm(facts: &Facts<'_>, next: &mut Next) {
-    let busy = facts.nodes().filter(|node| facts.at(node, Stage::Busy));
+    let busy = facts
+        .nodes()
+        .filter(|node| facts.is_at_stage(node, Stage::Busy));
     next.act_on(busy, Action::Await);
     // kubeadm may be waiting for the API at the control plane endpoint.
     if let (Some(ca), false) = (facts.authority, next.actions.is_empty()) {
@@ -175,12 +177,17 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     // A node is renewed once per run. The health checks report any certificate that is still expired afterwards.
     let has_expired = |node: &NodePlan| {
         let renewed = facts.observed.run.renewed.contains(&node.name);
-        let guest = facts.guest(node).filter(|_| facts.at(node, Stage::Whole));
-        guest.is_some_and(|guest| !renewed && guest.ended().next().is_some())
+        let guest = facts
+            .guest(node)
+            .filter(|_| facts.is_at_stage(node, Stage::Whole));
+        guest.is_some_and(|guest| !renewed && guest.expired_certificates().next().is_some())
     };
     // External etcd nodes go first: they hold the API servers' client certificate for etcd.
     let etcd_first = facts.nodes_with_role(NodeRole::Etcd).any(has_expired);
-    for node in facts.nodes().filter(|node| facts.at(node, Stage::Whole)) {
+    for node in facts
+        .nodes()
+        .filter(|node| facts.is_at_stage(node, Stage::Whole))
+    {
         if facts.shows(node, |guest| !guest.kubelet || guest.pinned) {
             next.actions.push(Action::Kubelet(node.name.clone()));
         }
@@ -201,7 +208,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     let (Some(api), Some(_)) = (facts.observed.api.observation(), facts.authority) else {
         // An incomplete worker has nothing worth keeping.
         let workers = facts.nodes_with_role(NodeRole::Worker);
-        for node in workers.filter(|node| facts.at(node, Stage::Partial)) {
+        for node in workers.filter(|node| facts.is_at_stage(node, Stage::Partial)) {
             next.reset(node, ResetReason::Incomplete);
         }
         return;
@@ -211,7 +218,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
         return;
     }
     let mut workers = facts.nodes_with_role(NodeRole::Worker);
-    let away = workers.any(|node| facts.at(node, Stage::Blank));
+    let away = workers.any(|node| facts.is_at_stage(node, Stage::Blank));
     let is_reset = |action: &Action| matches!(action, Action::Reset(_));
     let mut resets = next.actions.iter().any(is_reset);
     for node in facts.nodes_with_role(NodeRole::Worker) {
@@ -278,7 +285,7 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
             return;
         }
         next.actions
-            .extend(control_plane::first(facts).map(Action::Init));
+            .extend(control_plane::bootstrap_node(facts).map(Action::Init));
         if !next.actions.is_empty() {
             addons::load_images(facts, next);
             late_workers::start(facts, next);
@@ -362,7 +369,7 @@ fn finish(facts: &Facts<'_>, next: &mut Next) {
     let mut nodes = facts.nodes().filter(|node| node.role != NodeRole::Worker);
     let expiring = nodes.find(|node| {
         !observed.run.renewed.contains(&node.name)
-            && facts.shows(node, |guest| guest.ending().next().is_some())
+            && facts.shows(node, |guest| guest.expiring_certificates().next().is_some())
     });
     if let Some(node) = expiring.filter(|_| observed.serves()) {
         next.actions.push(Action::Renew(node.name.clone()));

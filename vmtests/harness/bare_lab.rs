@@ -159,7 +159,7 @@ impl Running {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let asked = self
             .runtime
-            .spawn(async move { impairment.lacking(&ssh, reach).await });
+            .spawn(async move { impairment.missing_support(&ssh, reach).await });
         Ok(self.runtime.block_on(asked)?)
     }
 

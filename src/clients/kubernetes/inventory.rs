@@ -2,14 +2,14 @@
 //!
 //! [`Kubernetes::inventory`] reads each kind once, in pages. The submodules analyse the snapshot without I/O.
 
-mod budgets;
+mod disruption_budgets;
 mod host_needs;
 mod host_paths;
 mod local_data;
 mod risks;
 mod selectors;
 
-pub use budgets::{BlockedDrain, Outlook};
+pub use disruption_budgets::{BlockedDrain, EvictionObstacle};
 pub use host_needs::{HostNeed, Needed, Workloads, volume_needs};
 pub use local_data::{Confidence, DataKind, LocalData};
 pub use risks::{Risk, RiskKind};

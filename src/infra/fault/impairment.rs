@@ -58,7 +58,7 @@ impl Impairment {
     }
 
     /// Tries on the node whether it can take the fault, and returns the reason if not. No answer gives `None`.
-    pub async fn lacking(self, node: &Node, reach: Reach) -> Option<&'static str> {
+    pub async fn missing_support(self, node: &Node, reach: Reach) -> Option<&'static str> {
         let fault = self.definition();
         let needs_real_server = fault.about().on_server == ServerImpact::WholeServer;
         let real_server =

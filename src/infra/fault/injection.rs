@@ -96,7 +96,7 @@ pub async fn missing(site: &Site, name: &NodeName, fault: Fault) -> Option<&'sta
         (Strength::Missing(why), _) => Some(why),
         (_, Fault::Within(impairment)) => {
             let (node, _, reach) = find_node(site, name).ok()?;
-            impairment.lacking(node, reach).await
+            impairment.missing_support(node, reach).await
         }
         (_, Fault::Outside(_)) => None,
     }

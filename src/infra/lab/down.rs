@@ -85,7 +85,7 @@ pub(super) fn end_processes(
         }
         cgroup::remove(&dead).map_err(failed("removing the cgroups of"))?;
     } else {
-        let others = host.elsewhere(&paths.state()).into_iter();
+        let others = host.labs_of_other_states(&paths.state()).into_iter();
         for (_, root) in others.filter(|(cluster, _)| cluster == paths.cluster()) {
             events.warn(format!(
                 "another cluster named `{}` is running from {root}; select its state directory with `--state`",

@@ -198,7 +198,7 @@ fn lab_mount(process: ProcessId) -> io::Result<fs::Metadata> {
 
 /// Returns the lab's running holder: the recorded one, or else a process that has the directory mounted and has
 /// finished its script. The record may be an older copy while the nodes still run.
-pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Holder> {
+pub(super) fn find_running(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Holder> {
     let recorded = recorded.filter(|process| holds(*process, root));
     let only_holds = |process: &ProcessId| {
         // A holder that release 0.1.0 has started runs `sleep infinity`.
@@ -338,7 +338,7 @@ mod tests {
         let process = child.id();
         let held = [&new, &link, &copy, &old].map(|root| holds(process, root));
         let found = [&new, &link, &copy, &old].map(|root| marked(root).contains(&process));
-        let taken = [Some(process), None].map(|recorded| living(recorded, &new).is_some());
+        let taken = [Some(process), None].map(|recorded| find_running(recorded, &new).is_some());
         drop(child);
         assert_eq!(held, [true, true, false, false]);
         // The old name matches too, because a half-started holder has nothing mounted yet.

@@ -125,7 +125,7 @@ impl Host {
         };
         write(&file, &registration)?;
         let raised = match connect {
-            Connect::Private | Connect::Uri(_) => self.raise(events),
+            Connect::Private | Connect::Uri(_) => self.prepare_kernel(events),
             Connect::Remote(_) | Connect::Machines => Ok(()),
         };
         drop(lock);
@@ -185,7 +185,7 @@ impl Host {
     }
 
     /// Returns the registered labs of other state directories: cluster and directory.
-    pub(super) fn elsewhere(&self, state: &Utf8Path) -> Vec<(ClusterName, Utf8PathBuf)> {
+    pub(super) fn labs_of_other_states(&self, state: &Utf8Path) -> Vec<(ClusterName, Utf8PathBuf)> {
         let entries = self
             .registry
             .join("labs")
@@ -231,7 +231,7 @@ impl Host {
         Ok(any_lab_alive)
     }
 
-    fn raise(&self, events: &Events) -> Result<(), LabError> {
+    fn prepare_kernel(&self, events: &Events) -> Result<(), LabError> {
         if !bridge_filter::is_loaded(&self.sysctl) {
             match bridge_filter::load(&self.sysctl) {
                 true => events.note(bridge_filter::LOADED),

@@ -51,7 +51,7 @@ impl Lab {
         let Connection { holder, uri, .. } = &mut record.connection;
         if holder.is_some() || uri.is_none() {
             // The holder has stopped, or `up` has not started it yet.
-            let Some(living) = holder::living(*holder, paths.root()) else {
+            let Some(living) = holder::find_running(*holder, paths.root()) else {
                 return Ok(None);
             };
             *holder = Some(living.0);

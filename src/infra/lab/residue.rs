@@ -46,7 +46,7 @@ impl Snapshot {
     /// Lists the host's mounts, interfaces, machine cgroups, files and settings, and the processes that use the state
     /// directory. Leaves out the store, the evidence, the cached KVM test, and labs of other state directories.
     pub fn take(state: &Utf8Path) -> io::Result<Self> {
-        let others = Host::of(state).elsewhere(state);
+        let others = Host::of(state).labs_of_other_states(state);
         let mut lines: BTreeSet<String> = processes(state).collect();
         for mount in mounts::all()? {
             lines.insert(format!("mount {} ({})", mount.point, mount.kind));

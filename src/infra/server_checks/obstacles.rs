@@ -25,7 +25,7 @@ pub fn obstacles(servers: &InspectedServers, plan: &Plan) -> Vec<Finding> {
             forwards: true,
             cgroup: CGROUP.to_owned(),
             kubernetes: Vec::new(),
-            lost: node.map_or_else(Vec::new, |node| missed(machine, node, plan)),
+            lost: node.map_or_else(Vec::new, |node| unreachable_peers(machine, node, plan)),
             // regent does not connect to etcd or the API on a worker.
             reached: machine.reached || role == Some(NodeRole::Worker),
             ..machine.clone()
@@ -55,7 +55,7 @@ pub fn obstacles(servers: &InspectedServers, plan: &Plan) -> Vec<Finding> {
 }
 
 /// Returns a server's unreachable peers, limited to the ports that its node will use.
-fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
+fn unreachable_peers(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
     let mut lost = machine.lost.clone();
     for peer in &mut lost {
         let mut nodes = plan.nodes.iter();

@@ -53,7 +53,7 @@ pub(super) fn run(
     events.note(format!(
         "regent already manages this cluster, and keeps {file}; to describe the cluster afresh, move that file away"
     ));
-    let known = opened.known(&wanted);
+    let known = opened.observable_part(&wanted);
     session.on_lab(opened.lab, known, Vec::new(), async |site| {
         let preview = async {
             let preview = reconcile::preview(&site, &wanted, ReconcileProgress::default());

@@ -165,11 +165,14 @@ impl Contents {
         };
         let names = names.map_err(|error| ArchiveError::Damaged(file, error))?;
         // Pods can reference only fully qualified names.
-        let usable = names.iter().filter(|&name| full(name) == *name);
+        let usable = names.iter().filter(|&name| qualified_name(name) == *name);
         let usable: BTreeSet<_> = usable.cloned().collect();
         match (usable.is_empty(), names.first()) {
             (false, _) => Ok(usable),
-            (true, Some(name)) => Err(ArchiveError::Unqualified(name.clone(), full(name))),
+            (true, Some(name)) => Err(ArchiveError::Unqualified(
+                name.clone(),
+                qualified_name(name),
+            )),
             (true, None) => Err(ArchiveError::Unnamed),
         }
     }
@@ -181,7 +184,7 @@ fn of_saved(text: &[u8]) -> serde_json::Result<Vec<String>> {
     let tags = all
         .into_iter()
         .flat_map(|saved| saved.tags.unwrap_or_default());
-    Ok(tags.map(|tag| full(&tag)).collect())
+    Ok(tags.map(|tag| qualified_name(&tag)).collect())
 }
 
 /// Returns the names in `index.json`, unchanged. containerd prefers its own annotation, and otherwise uses the OCI
@@ -198,7 +201,7 @@ fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
 }
 
 /// Qualifies an image name as the kubelet does: `app` becomes `docker.io/library/app:latest`.
-pub(crate) fn full(name: &str) -> String {
+pub(crate) fn qualified_name(name: &str) -> String {
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
         _ => ("docker.io", name),

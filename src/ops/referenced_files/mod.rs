@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
-pub(super) use images::{full as qualified_image_name, inspect as inspect_image_archive};
+pub(super) use images::{inspect as inspect_image_archive, qualified_name as qualified_image_name};
 use regent_model::config::ClusterSpec;
 use regent_model::file::text::TextError;
 use regent_model::plan::derive::ReferencedFiles;

@@ -83,7 +83,7 @@ impl Session<'_> {
         overrides: &Overrides,
         work: impl AsyncFnOnce(Site) -> T,
     ) -> Result<T, CommandError> {
-        let (known, parts) = (opened.known(wanted), opened.parts());
+        let (known, parts) = (opened.observable_part(wanted), opened.parts());
         self.on_lab(opened.lab, known, parts, async |mut site| {
             site.overrides = overrides.clone();
             self.or_interrupt(NOTHING_CHANGED, work(site)).await

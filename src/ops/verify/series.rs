@@ -63,7 +63,7 @@ where
         target::check_supported(&site, &request.scenario).await?;
         let mut measured = Measured { verdicts: Vec::new(), calibrations: Vec::new(), slower: 1.0 };
         let mut retries = 0;
-        while verify::series_continues(&measured.verdicts, times, request.measures()) {
+        while verify::series_continues(&measured.verdicts, times, request.is_saved_or_compared()) {
             let run = request.run_next(session, &site, options, baseline, &mut measured).await?;
             if run.verdict.verdict == Ruling::Void && run::retries(session, options, &run, &mut retries) {
                 continue;
@@ -77,7 +77,7 @@ where
         if times > 1 {
             show(SeriesUpdate::Series(&series))?;
         }
-        if request.measures() && series.runs - series.void < times {
+        if request.is_saved_or_compared() && series.runs - series.void < times {
             session.events.warn("too many runs were void: there is nothing to save or compare");
             return Ok(false);
         }
@@ -91,7 +91,7 @@ where
             warn_of_unmatched_checks(session, baseline)?;
             show(SeriesUpdate::Comparison { regressions, of_checks: &of_checks, slower })?;
         }
-        let tolerated = request.measures() && series.passed < times && verify::series_is_within_budget(&verdicts);
+        let tolerated = request.is_saved_or_compared() && series.passed < times && verify::series_is_within_budget(&verdicts);
         if tolerated {
             session.events.warn(format!(
                 "{} of {times} runs exceeded a budget, by at most a factor of two; so few do not fail the series, but their figures count",
@@ -105,7 +105,7 @@ where
 
 impl Request {
     /// Whether the series is saved or compared. Such a series repeats void runs.
-    fn measures(&self) -> bool {
+    fn is_saved_or_compared(&self) -> bool {
         self.save.is_some() || self.against.is_some()
     }
 
@@ -124,7 +124,7 @@ impl Request {
         session: &Session<'_>,
         options: &Options,
     ) -> Result<(Opened, Option<Baseline>)> {
-        if !self.scenario.heal && (self.times > 1 || self.measures()) {
+        if !self.scenario.heal && (self.times > 1 || self.is_saved_or_compared()) {
             return Err(Refusal::SeriesWithoutHeal.into());
         }
         session.checks()?;
@@ -157,12 +157,12 @@ impl Request {
     ) -> Result<Run> {
         // Pods that the previous run moved must have settled.
         run::await_rest(session, site).await?;
-        if self.measures() && self.scenario.rate_hz.is_none() {
+        if self.is_saved_or_compared() && self.scenario.rate_hz.is_none() {
             self.scenario.rate_hz = Some(verify::lasting_rate_hz().await);
         }
         // The calibration measures this machine, which says nothing about nodes that run elsewhere.
         let is_local = matches!(site.plan.connect, Connect::Private | Connect::Uri(_));
-        if self.measures() && is_local {
+        if self.is_saved_or_compared() && is_local {
             measured
                 .calibrations
                 .push(calibrate(session, baseline).await?);

@@ -12,7 +12,7 @@ use regent_model::plan::{IndexedPlan, NodeRole, Plan};
 use regent_model::wait::Wait;
 
 use crate::ReconcileError;
-use crate::lookup::{session, silent};
+use crate::lookup::{session, silent_nodes};
 
 /// A TCP connection that the cluster needs between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
@@ -65,7 +65,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Adopted nodes serve their ports already and may lack `socat`, so they are only targets. Unreachable nodes are
 /// reported elsewhere, and must not keep others from joining.
 pub(crate) async fn check(site: &Site) -> Result<(), ReconcileError> {
-    let silent = BTreeSet::from_iter(silent(site).await?);
+    let silent = BTreeSet::from_iter(silent_nodes(site).await?);
     let plan = site.plan.indexed();
     let mut links = links(&site.plan);
     links.retain(|link| !silent.contains(&link.from) && !silent.contains(&link.to));

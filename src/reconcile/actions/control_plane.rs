@@ -27,8 +27,8 @@ use crate::actions::{
     node_settings, renew, shell,
 };
 use crate::lookup::{
-    api_server, holds, left_unchanged_error, node_file, planned, read_pki_files, run_script,
-    session,
+    api_server, left_unchanged_error, node_file, planned, read_pki_files, run_script,
+    script_succeeds, session,
 };
 use crate::observe::state::kubeadm::{ETCD_CLIENT, files_of_joined_node};
 use crate::operations::adopted;
@@ -162,7 +162,7 @@ pub(crate) async fn is_initialized(site: &Site, node: &NodePlan) -> Result<bool,
         return kubeadm::has_data(site, &node.name).await;
     }
     let script = "test -s /etc/kubernetes/manifests/kube-apiserver.yaml";
-    holds(site, &node.name, script).await
+    script_succeeds(site, &node.name, script).await
 }
 
 /// The script that fails unless a control-plane node has every file that kubeadm creates there.

@@ -117,10 +117,10 @@ impl ReconcileTarget for Reconciler<'_> {
             node: node.clone(),
         });
         let started = Instant::now();
-        failpoint::pass(action, Moment::Before);
+        failpoint::kill_if_set(action, Moment::Before);
         let _during = failpoint::pass_during(action);
         let outcome = self.dispatch(action).await?;
-        failpoint::pass(action, Moment::After);
+        failpoint::kill_if_set(action, Moment::After);
         self.site.events.emit(Event::StepFinished {
             step,
             node,
@@ -163,7 +163,7 @@ impl<'a> Reconciler<'a> {
     async fn check_removable(&self, node: &NodeName) -> Result<(), ReconcileError> {
         endpoint_reachability::check_not_needed(self.site, node).await?;
         let keeps_disk = self.site.lab.place().kind(node).is_host()
-            || lookup::known(self.site, node).is_ok_and(|plan| plan.kind().is_host());
+            || lookup::planned_or_leaving(self.site, node).is_ok_and(|plan| plan.kind().is_host());
         match keeps_disk {
             true => Ok(()),
             false => preflight::guard_disk(self.site, &connect_api(self.site).await?, node).await,

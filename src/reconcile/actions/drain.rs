@@ -14,7 +14,7 @@ use regent_model::wait::Wait;
 
 use crate::ReconcileError;
 use crate::actions::load_balancer;
-use crate::lookup::{holds, known};
+use crate::lookup::{planned_or_leaving, script_succeeds};
 use crate::operations::adopted;
 
 /// How long a drain may go without progress, beyond its pods' grace periods. A disruption budget lets the next pod go
@@ -93,7 +93,7 @@ impl Deadline {
 }
 
 /// The pods that eviction would delete permanently, because no controller recreates them.
-fn lost(pods: &[HostedPod]) -> Vec<String> {
+fn unmanaged_pods(pods: &[HostedPod]) -> Vec<String> {
     let lost = pods.iter().filter(|pod| pod.fate == Fate::Lost);
     lost.map(ToString::to_string).collect()
 }
@@ -120,7 +120,7 @@ pub(crate) async fn evicted(
     node: &NodeName,
     timeout: Option<Duration>,
 ) -> Result<bool, ReconcileError> {
-    let lost = lost(&retry(|| kubernetes.hosted(node.as_str())).await?);
+    let lost = unmanaged_pods(&retry(|| kubernetes.hosted(node.as_str())).await?);
     if !lost.is_empty() {
         return Err(ReconcileError::WouldLose {
             node: node.clone(),
@@ -148,7 +148,9 @@ pub(crate) async fn evicted(
             unready = None;
         } else {
             let since = node_time::since(*unready.get_or_insert_with(Instant::now));
-            if since > NOT_READY_TIMEOUT || !holds(site, node, "true").await.unwrap_or(false) {
+            if since > NOT_READY_TIMEOUT
+                || !script_succeeds(site, node, "true").await.unwrap_or(false)
+            {
                 return Ok(false);
             }
         }
@@ -214,7 +216,7 @@ async fn stop_control_plane(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     // A node that a failed `up` created, and that is in no plan, has no etcd member or API server left.
-    let Ok(planned) = known(site, node) else {
+    let Ok(planned) = planned_or_leaving(site, node) else {
         return Ok(());
     };
     let (Some(session), NodeRole::ControlPlane) = (site.node(node), planned.role) else {

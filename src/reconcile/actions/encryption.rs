@@ -8,19 +8,21 @@ use crate::ReconcileError;
 use crate::actions::control_plane::{
     key_or_certificate, with_randomness, working_control_plane_node,
 };
-use crate::lookup::{holds, session};
+use crate::lookup::{script_succeeds, session};
 
 /// Generates the key on the first control-plane node, unless an earlier run did.
 pub(crate) async fn create_key(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let path = site.plan.layout.secrets_key();
-    if node.secrets.is_none() || holds(site, &node.name, format!("test -s {path}")).await? {
+    if node.secrets.is_none()
+        || script_succeeds(site, &node.name, format!("test -s {path}")).await?
+    {
         return Ok(());
     }
-    keep(site, node, &[draw(1)?]).await
+    keep(site, node, &[generate_key(1)?]).await
 }
 
 /// Generates a key with the given serial number.
-pub(crate) fn draw(number: u32) -> Result<SecretsKey, ReconcileError> {
+pub(crate) fn generate_key(number: u32) -> Result<SecretsKey, ReconcileError> {
     with_randomness(|random| SecretsKey::draw(number, random))
 }
 
@@ -42,7 +44,7 @@ pub(crate) async fn copy(site: &Site, node: &NodePlan) -> Result<(), ReconcileEr
                 .await?;
             push(site, node, key).await
         }
-        None => keep(site, node, &[SecretsKey::plain(), draw(1)?]).await,
+        None => keep(site, node, &[SecretsKey::plain(), generate_key(1)?]).await,
     }
 }
 

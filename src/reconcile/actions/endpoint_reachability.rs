@@ -17,7 +17,7 @@ use regent_model::plan::{NodePlan, NodeRole, Plan};
 use crate::actions::control_plane;
 use crate::actions::control_plane::ASK;
 use crate::error::refuse;
-use crate::lookup::{api_server, holds, known, session};
+use crate::lookup::{api_server, planned_or_leaving, script_succeeds, session};
 use crate::operations::adopted;
 use crate::{ReconcileError, Refusal};
 
@@ -111,7 +111,7 @@ fn matches_no_proxy(host: &str, port: u16, exceptions: &str) -> bool {
 /// Refuses to remove an adopted control-plane node, Ready or not, through which alone others reach the API. A server
 /// that is down, or belongs to another cluster, serves no such clients.
 pub(crate) async fn check_not_needed(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
-    let node = known(site, name).ok();
+    let node = planned_or_leaving(site, name).ok();
     let node = node.filter(|it| it.role == NodeRole::ControlPlane);
     let Some(node) = node.filter(|it| !it.kind().is_installed_by_regent()) else {
         return Ok(());
@@ -153,7 +153,7 @@ async fn holds_virtual_ip(site: &Site, node: &NodePlan) -> Result<Option<Refusal
 
 async fn pinned_clients(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
     let NodePlan { name, address, .. } = node;
-    if !holds(site, name, "pgrep -x --ns $$ --nslist net kube-apiserver").await? {
+    if !script_succeeds(site, name, "pgrep -x --ns $$ --nslist net kube-apiserver").await? {
         return Ok(Vec::new());
     }
     // A DaemonSet's pods run on any other node too.

@@ -135,7 +135,7 @@ async fn until<T>(
     let done = wait::until(limit, PAUSE, attempt).await;
     done.map_err(|Late { after, last }| {
         let last = chain(&last);
-        ReconcileError::behind(node, Late { after, last })
+        ReconcileError::not_caught_up(node, Late { after, last })
     })
 }
 

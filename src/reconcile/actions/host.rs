@@ -45,7 +45,7 @@ pub(super) async fn add_tools(
 }
 
 fn pass_failpoint(node: &NodeName, step: &str) {
-    failpoint::pass(&format!("install {step} {node}"), Moment::After);
+    failpoint::kill_if_set(&format!("install {step} {node}"), Moment::After);
 }
 
 /// Writes files on a node of any kind. On a host node that regent installed, it records them first.

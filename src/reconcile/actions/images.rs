@@ -15,8 +15,8 @@ use regent_model::sha256::Sha256;
 use regent_model::text::printable;
 
 use crate::ReconcileError;
-use crate::lookup::{holds, planned, session, silent};
-use crate::observe::{ObserveTimeouts, look};
+use crate::lookup::{planned, script_succeeds, session, silent_nodes};
+use crate::observe::{ObserveTimeouts, node};
 use crate::operations::adopted::LENT;
 use crate::operations::upgrade;
 
@@ -41,7 +41,7 @@ pub(crate) fn archives_for<'a>(
 pub(crate) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let timeouts = ObserveTimeouts::of(&site.plan);
     let (session, node) = (session(site, name)?, planned(site, name)?);
-    let guest = look::at(session, node, &site.plan, timeouts).await;
+    let guest = node::observe_node(session, node, &site.plan, timeouts).await;
     let addons = site.plan.addon_archives(node);
     let mut overwritten = BTreeSet::new();
     for archive in archives_for(&site.plan, node).chain(addons) {
@@ -71,7 +71,7 @@ pub async fn import_everywhere(
     site: &Site,
     archives: &[ImageArchive],
 ) -> Result<Imports, ReconcileError> {
-    let silent = silent(site).await?;
+    let silent = silent_nodes(site).await?;
     let nodes = site.plan.nodes.iter().filter(|node| node.joins());
     let names = nodes.map(|node| node.name.clone());
     let (silent, answering): (Vec<_>, Vec<_>) = names.partition(|name| silent.contains(name));
@@ -129,7 +129,7 @@ pub async fn import_own_archive(
 
 async fn has_image(site: &Site, name: &NodeName, reference: &str) -> Result<bool, ReconcileError> {
     let there = format!("ctr --namespace k8s.io images list --quiet | grep -Fqx {reference}");
-    holds(site, name, there).await
+    script_succeeds(site, name, there).await
 }
 
 /// Fails if an archive is missing or has changed, because a new node could then not get its images.

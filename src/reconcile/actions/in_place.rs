@@ -33,7 +33,10 @@ use tokio::sync::Mutex;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm::{self, CONFIG};
 use crate::actions::{drain, images, renew, restart};
-use crate::lookup::{holds, known, left_unchanged_error, node_file, planned, run_script, session};
+use crate::lookup::{
+    left_unchanged_error, node_file, planned, planned_or_leaving, run_script, script_succeeds,
+    session,
+};
 use crate::observe::observe_etcd;
 use crate::operations::adopted::LENT;
 use crate::operations::backup::BACK_UP_SOON;
@@ -112,7 +115,7 @@ pub(crate) async fn upgrade(
 async fn has_new_static_pod(site: &Site, name: &NodeName) -> Result<bool, ReconcileError> {
     let tag = site.plan.kubernetes.tag();
     let grep = format!("grep -qsw 'image: .*:{tag}' /etc/kubernetes/manifests/kube-*.yaml");
-    holds(site, name, grep).await
+    script_succeeds(site, name, grep).await
 }
 
 /// Copies the new version's images and binaries to a node. Lab nodes share one host's CPUs, so they take turns.
@@ -133,9 +136,9 @@ async fn install_new_version(
         _ => TOOLS,
     };
     for tool in tools {
-        give(site, image, name, tool, &format!("/usr/bin/{tool}")).await?;
+        copy_binary_to_node(site, image, name, tool, &format!("/usr/bin/{tool}")).await?;
     }
-    give(site, image, name, "kubelet", NEW_KUBELET).await
+    copy_binary_to_node(site, image, name, "kubelet", NEW_KUBELET).await
 }
 
 /// Gives a node that boots regent's image the new version's container images.
@@ -151,14 +154,14 @@ async fn load_new_images(
 }
 
 /// Copies a binary from the node image to `path` on a node.
-pub(crate) async fn give(
+pub(crate) async fn copy_binary_to_node(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,
     program: &str,
     path: &str,
 ) -> Result<(), ReconcileError> {
-    let source = image.program(program, known(site, name)?.architecture)?;
+    let source = image.program(program, planned_or_leaving(site, name)?.architecture)?;
     let read = tokio::fs::read(&source).await;
     let content = read.map_err(|error| ReconcileError::File {
         path: source,

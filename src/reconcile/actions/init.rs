@@ -13,7 +13,7 @@ use crate::actions::control_plane::{
 };
 use crate::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
-use crate::lookup::{connect_api, holds, planned};
+use crate::lookup::{connect_api, planned, script_succeeds};
 
 /// The phases that start the node's pods, and those that need the API.
 const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
@@ -43,7 +43,8 @@ pub(crate) async fn init(site: &Site, name: &NodeName) -> Result<JoinSecrets, Re
     }
     // A node with all its files lacks only the cluster's objects. Rewriting its static pods and restarting kubelet
     // would start a second etcd next to the first, after which neither ran for three minutes.
-    let has_all_files = initialized && holds(site, name, require_kubeadm_files(node)).await?;
+    let has_all_files =
+        initialized && script_succeeds(site, name, require_kubeadm_files(node)).await?;
     let (mut first, mut then) = (String::new(), None);
     // Every phase reuses what exists, except preflight, which requires an empty node.
     let skipped = match (initialized, has_all_files) {

@@ -17,7 +17,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_data::WITHOUT_LOG;
 use crate::actions::force_new_cluster::KEEP;
 use crate::actions::shell;
-use crate::lookup::{holds, known, run_script, session};
+use crate::lookup::{planned_or_leaving, run_script, script_succeeds, session};
 
 /// Limits a whole kubeadm run. kubeadm limits each of its own waits: 2 minutes for the control plane and for each etcd
 /// call, and 1 minute for the others (see `render::kubeadm`).
@@ -210,7 +210,7 @@ pub(crate) async fn reset(
         Spare::Nothing => "all",
         Spare::Authority => "keep-ca",
     };
-    let etcd = match known(site, node)?.has_member() {
+    let etcd = match planned_or_leaving(site, node)?.has_member() {
         true => "member",
         false => "no-member",
     };
@@ -239,7 +239,7 @@ pub(crate) const HAS_DATA: &str = r#"set -- "$REGENT_ETCD_DATA"/member/wal/*.wal
 
 /// Whether the node has an etcd write-ahead log.
 pub(crate) async fn has_data(site: &Site, node: &NodeName) -> Result<bool, ReconcileError> {
-    holds(site, node, HAS_DATA).await
+    script_succeeds(site, node, HAS_DATA).await
 }
 
 /// Runs a script with kubeadm's timeout.

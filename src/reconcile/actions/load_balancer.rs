@@ -13,9 +13,9 @@ use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
 use crate::actions::{control_plane, shell};
-use crate::lookup::{known, node_file, session};
+use crate::lookup::{node_file, planned_or_leaving, session};
 use crate::observe::health;
-use crate::observe::{ObserveTimeouts, look};
+use crate::observe::{ObserveTimeouts, node};
 
 /// Shell text that defines `runs SERVICE...`, which succeeds if the services run with the files that are on disk now.
 pub(crate) const RUNS_AS_IT_IS: &str = include_str!("../scripts/services-are-current.sh");
@@ -42,7 +42,7 @@ const HAPROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns haproxy's server statistics on `node`, as CSV.
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {
-    let socket = Balancer::of(&known(site, node)?).socket;
+    let socket = Balancer::of(&planned_or_leaving(site, node)?).socket;
     let show = format!("echo show stat -1 4 -1 | socat -t5 - UNIX-CONNECT:{socket}");
     let command = session(site, node)?.script(show);
     Ok(command.deadline(HAPROXY_TIMEOUT).run().await?)
@@ -83,7 +83,7 @@ fn busiest(csv: &str) -> Option<NodeName> {
 pub async fn endpoint_holders(site: &Site) -> Vec<NodeName> {
     let timeouts = ObserveTimeouts::for_status(&site.plan);
     let looks = site.plan.load_balancers().map(|node| async move {
-        let observed = look::at(site.node(&node.name)?, node, &site.plan, timeouts).await;
+        let observed = node::observe_node(site.node(&node.name)?, node, &site.plan, timeouts).await;
         observed
             .is_ok_and(|observed| observed.endpoint)
             .then(|| node.name.clone())
@@ -94,7 +94,7 @@ pub async fn endpoint_holders(site: &Site) -> Vec<NodeName> {
 /// Gives a load balancer the cluster's CA, and makes haproxy and keepalived run with the files on its disk.
 pub(crate) async fn balance(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let ca = control_plane::read_ca(site).await?;
-    let (node, session) = (known(site, name)?, session(site, name)?);
+    let (node, session) = (planned_or_leaving(site, name)?, session(site, name)?);
     let ca = node_file(Balancer::of(&node).ca, 0o644, ca);
     session.push(&[ca]).await?;
     let script = reload(&site.plan, &node);
@@ -142,7 +142,10 @@ pub(crate) async fn hold_requests(site: &Site) {
 /// Stops the load balancer on a leaving node, so that another one takes the endpoint's address. An unreachable node has
 /// lost the address already.
 pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
-    if let Some(node) = known(site, name).ok().filter(NodePlan::balances) {
+    if let Some(node) = planned_or_leaving(site, name)
+        .ok()
+        .filter(NodePlan::balances)
+    {
         let balancer = Balancer::of(&node);
         let units = [balancer.keepalived, balancer.haproxy];
         let stop = script_file!("../scripts/stop-load-balancer.sh").with_arguments(units);

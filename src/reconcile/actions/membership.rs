@@ -20,10 +20,12 @@ use crate::ReconcileError;
 use crate::actions::etcd_damage::Starts;
 use crate::actions::kubeadm::{self, Spare};
 use crate::actions::{control_plane, etcd_data, load_balancer};
-use crate::lookup::{known, leaving, left_unchanged_error, planned, run_script, session};
+use crate::lookup::{
+    leaving_nodes, left_unchanged_error, planned, planned_or_leaving, run_script, session,
+};
 use crate::observe::state::etcd::MemberDisk;
 use crate::observe::state::{Etcd, Stage};
-use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd};
+use crate::observe::{ObserveTimeouts, admin_lacks_permissions, client, node, observe_etcd};
 use crate::operations::{adopted, backup};
 
 const PAUSE: Duration = Duration::from_millis(300);
@@ -38,7 +40,7 @@ pub(crate) async fn remove_etcd_member(
     node: &NodeName,
     peer: &str,
 ) -> Result<(), ReconcileError> {
-    let leaving = leaving(site);
+    let leaving = leaving_nodes(site);
     let mut going = leaving.iter().chain(&site.plan.nodes);
     let going = going.find(|node| etcd::peer_url(node.address) == *peer);
     let is_own = site.plan.has_generated(node) || site.lab.place().kind(node) == NodeKind::Host;
@@ -91,7 +93,8 @@ pub(crate) async fn remove_etcd_member(
 /// earlier run. The next observation sees the result.
 async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     let timeouts = ObserveTimeouts::of(&site.plan);
-    let Ok(observed) = look::at(session(site, &node.name)?, node, &site.plan, timeouts).await
+    let Ok(observed) =
+        node::observe_node(session(site, &node.name)?, node, &site.plan, timeouts).await
     else {
         return Ok(false);
     };
@@ -100,7 +103,7 @@ async fn is_joining(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError
         Stage::Busy => true,
         Stage::Whole => {
             let ours = observed.ca == kubernetes::trusted_ca(&site.kubeconfig());
-            ours && observed.ended().next().is_none()
+            ours && observed.expired_certificates().next().is_none()
         }
     })
 }
@@ -180,7 +183,7 @@ pub(crate) async fn remove(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     let etcd = check_etcd_does_not_need(site, kubernetes, node).await?;
-    let was = known(site, node).ok();
+    let was = planned_or_leaving(site, node).ok();
     if let Some(plan) = &was
         && adopted::is_elsewhere(site, plan).await?
     {
@@ -198,9 +201,14 @@ pub(crate) async fn remove(
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
         let timeouts = ObserveTimeouts::of(&site.plan);
         let look = etcd_data::check_superseded(site, node, &etcd);
-        match timeouts.heard(plan.address, DISK_READ_TIMEOUT, look).await {
+        match timeouts
+            .answer_within(plan.address, DISK_READ_TIMEOUT, look)
+            .await
+        {
             Some(Err(kept @ ReconcileError::Kept { .. })) => return Err(kept),
-            Some(Err(error @ ReconcileError::Node(_))) if timeouts.lives(plan.address).await => {
+            Some(Err(error @ ReconcileError::Node(_)))
+                if timeouts.kernel_answers(plan.address).await =>
+            {
                 return Err(error);
             }
             // An unreachable node's disk cannot be checked.

@@ -26,7 +26,9 @@ use crate::actions::encryption;
 use crate::actions::in_place::programs::KUBEADM_FLAGS;
 use crate::actions::in_place::{merge, programs, sandbox, static_pods};
 use crate::actions::restart::{ETCD, clear_staging, components, stage, staged};
-use crate::lookup::{connect_api, holds, node_file, planned, read_text, run_script, session};
+use crate::lookup::{
+    connect_api, node_file, planned, read_text, run_script, script_succeeds, session,
+};
 use crate::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
 
 /// What a reconfiguration changes on a node.
@@ -126,7 +128,7 @@ async fn provide_secrets_key(site: &Site, node: &NodePlan) -> Result<(), Reconci
     let is_first = others.all(|other| other.name == node.name || other.secrets.is_none());
     // The first node's key is the only copy.
     let has_key = format!("test -s {}", site.plan.layout.secrets_key());
-    if is_first && holds(site, &node.name, has_key).await? {
+    if is_first && script_succeeds(site, &node.name, has_key).await? {
         return Ok(());
     }
     encryption::copy(site, node).await

@@ -21,7 +21,7 @@ use crate::actions::control_plane::{
 use crate::actions::external_etcd::Origin;
 use crate::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
 use crate::actions::{copy_peer, etcd_data, external_etcd, membership, restart, shell};
-use crate::lookup::{holds, planned, run_script, session};
+use crate::lookup::{planned, run_script, script_succeeds, session};
 use crate::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
 /// The API server's serving certificate, in the certificate directory.
@@ -161,14 +161,14 @@ pub(crate) async fn for_upgrade(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     run_renewal(site, node, "all", &Settings::read(api).await?, false).await?;
-    if !holds(site, node, "test -s $REGENT_PKI/ca.key").await? {
+    if !script_succeeds(site, node, "test -s $REGENT_PKI/ca.key").await? {
         site.events.warn(format!(
             "{node}: the cluster's CA is external, so the certificates that it signed were not renewed"
         ));
     }
     // Its owner may have put a token or a credential plugin there, which regent cannot use.
     let has_certificate = format!("grep -q client-certificate-data: {ADMIN}");
-    match holds(site, node, has_certificate).await? {
+    match script_succeeds(site, node, has_certificate).await? {
         true => refresh_kubeconfig(site, node).await,
         false => Ok(()),
     }

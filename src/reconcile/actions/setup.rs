@@ -15,7 +15,7 @@ use regent_model::plan::{PlannedFile, render};
 use regent_store::image::NodeImage;
 
 use crate::actions::host;
-use crate::lookup::{changed_if, known, node_file, planned, session, unknown_node};
+use crate::lookup::{changed_if, node_file, planned, planned_or_leaving, session, unknown_node};
 use crate::{Outcome, ReconcileError, fingerprint};
 
 /// Three times a container's boot time on a busy host. A virtual machine with KVM also boots within it.
@@ -42,7 +42,7 @@ pub(crate) async fn start(
     image: &NodeImage,
     name: &NodeName,
 ) -> Result<Outcome, ReconcileError> {
-    let node = &known(site, name)?;
+    let node = &planned_or_leaving(site, name)?;
     let secrets = site.lab.secrets();
     let host = secrets.hosts.get(name).ok_or_else(|| unknown_node(name))?;
     let media = NodeMedia {
@@ -176,7 +176,7 @@ pub(crate) async fn configure(
     if node.kind() == NodeKind::Host {
         host::add_tools(site, image, node).await?;
     } else if node.kind().has_regent_image() && has_backup_timer(node) {
-        super::in_place::give(site, image, name, "age", "/usr/bin/age").await?;
+        super::in_place::copy_binary_to_node(site, image, name, "age", "/usr/bin/age").await?;
     }
     host::push(site, name, &files).await?;
     let pin = super::server_defaults::pin_images(&site.plan, node);

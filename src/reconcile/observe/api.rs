@@ -28,7 +28,7 @@ pub(super) async fn observe(
     // This future takes dozens of kilobytes, which would be added to every enclosing future.
     let request = Box::pin(ask(site, kubernetes));
     match timeouts
-        .heard(site.plan.network.endpoint, timeouts.api, request)
+        .answer_within(site.plan.network.endpoint, timeouts.api, request)
         .await
     {
         Some(Ok(api)) => Api::Answers(Box::new(api)),

@@ -26,7 +26,7 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
         let mut lacking = files_of_joined_node(node);
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
         let means = match *lacking {
-            [] => return expired(node, guest).map(|what| missing(what, fix(node, &next))),
+            [] => return describe_expired_certificates(node, guest).map(|what| missing(what, fix(node, &next))),
             ["admin.conf"] => {
                 "if the other control-plane nodes fail, the cluster cannot be administered from this one"
             }
@@ -44,8 +44,12 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
     findings
 }
 
-fn expired(node: &NodePlan, guest: &NodeObservation) -> Option<String> {
-    let first = guest.ended().map(|(_, end)| end).min()?.strftime("%F");
+fn describe_expired_certificates(node: &NodePlan, guest: &NodeObservation) -> Option<String> {
+    let first = guest
+        .expired_certificates()
+        .map(|(_, end)| end)
+        .min()?
+        .strftime("%F");
     Some(format!(
         "certificates on {} have expired, the first on {first}: the components that use them cannot reconnect or \
          restart",

@@ -366,7 +366,11 @@ fn dns(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<St
     let Some(rollout) = api.dns else {
         return (!api.without_coredns).then(|| "no deployment kube-system/coredns".to_owned());
     };
-    let living = || api.dns_pods.iter().filter(|pod| lives(observed, pod));
+    let living = || {
+        api.dns_pods
+            .iter()
+            .filter(|pod| is_ready_now(observed, pod))
+    };
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
     let available = rollout.available.min(lives);
     let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
@@ -404,7 +408,10 @@ fn proxies(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Optio
         return None;
     }
     let hosts = plan.nodes.iter().filter(|node| node.joins());
-    let living = api.proxy_pods.iter().filter(|pod| lives(observed, pod));
+    let living = api
+        .proxy_pods
+        .iter()
+        .filter(|pod| is_ready_now(observed, pod));
     let with: BTreeSet<_> = living.filter_map(|pod| pod.node.as_deref()).collect();
     let without = hosts.filter(|node| !with.contains(node.name.as_str()));
     listed("not seen running", names(without))
@@ -412,7 +419,7 @@ fn proxies(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Optio
 
 /// Whether a pod is ready now. If the API shows it as ready but its containers are not running, the status is stale: it
 /// dates from before the node's last boot or reset.
-fn lives(observed: &ObservedState, pod: &PodStatus) -> bool {
+fn is_ready_now(observed: &ObservedState, pod: &PodStatus) -> bool {
     pod.ready && !pod.terminating && runs(observed, pod)
 }
 
@@ -436,7 +443,7 @@ fn certificates(plan: &Plan, observed: &ObservedState) -> Option<String> {
         let ended = observed
             .guest(name)
             .into_iter()
-            .flat_map(NodeObservation::ended);
+            .flat_map(NodeObservation::expired_certificates);
         ended.map(move |(subject, end)| format!("{name}: {subject} expired {end}"))
     });
     listed("expired", expired)

@@ -17,7 +17,7 @@ use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole};
 use tokio::time::{Instant, timeout_at};
 
-use super::look::API_FLAG;
+use super::node::API_FLAG;
 use crate::ReconcileError;
 
 /// The credentials found on one node.

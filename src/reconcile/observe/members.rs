@@ -16,7 +16,7 @@ use regent_model::plan::NodePlan;
 use super::ObserveTimeouts;
 use super::identity::{credentials, identity};
 use crate::ReconcileError;
-use crate::lookup::leaving;
+use crate::lookup::leaving_nodes;
 use crate::observe::state::Etcd;
 
 /// One member's answers: its status, its local member list, and the list from a quorum read.
@@ -30,7 +30,7 @@ pub(crate) struct MemberAnswers {
 
 /// The possible members' addresses: on planned nodes and on leaving ones.
 fn members(site: &Site) -> Vec<(NodeName, SocketAddr)> {
-    let leaving = leaving(site).into_iter();
+    let leaving = leaving_nodes(site).into_iter();
     let leaving = leaving.filter(NodePlan::has_member);
     let leaving = leaving.map(|node| (node.name, etcd::client_address(node.address)));
     site.plan.members().into_iter().chain(leaving).collect()
@@ -312,7 +312,7 @@ mod tests {
             in_any_order(&all, |etcd| {
                 assert!(etcd.quorum);
                 assert_eq!((etcd.cluster, ids(&etcd)), (7, vec![1, 2, 3]));
-                assert!(etcd.stray(&m1));
+                assert!(etcd.is_in_another_cluster(&m1));
                 assert_eq!(etcd.silent(), ["m1"]);
             });
         }

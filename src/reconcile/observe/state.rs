@@ -79,7 +79,7 @@ impl ReconcileProgress {
     }
 
     /// Records a successful action.
-    pub(crate) fn after(&mut self, action: &Action) {
+    pub(crate) fn record_success(&mut self, action: &Action) {
         match action {
             Action::Connectivity => self.connected = true,
             Action::AwaitEtcd(_) => self.waited = true,
@@ -165,7 +165,7 @@ pub struct NodeObservation {
     /// The current time, by the node's clock.
     pub now: Option<Timestamp>,
     /// The earlier of the node's clock and regent's. Either may be wrong, so expiry is judged by this time.
-    pub past: Option<Timestamp>,
+    pub earlier_clock: Option<Timestamp>,
     /// The subject and expiry of the control plane's, the kubeconfigs' and kubelet's certificates.
     pub certificates: Vec<(String, Timestamp)>,
     /// The subject and expiry of the node's CA certificates.
@@ -183,17 +183,17 @@ pub struct Backups {
 
 impl NodeObservation {
     /// The expired certificates.
-    pub(crate) fn ended(&self) -> impl Iterator<Item = &(String, Timestamp)> {
+    pub(crate) fn expired_certificates(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
-        all.filter(|(_, end)| self.past.is_some_and(|past| *end <= past))
+        all.filter(|(_, end)| self.earlier_clock.is_some_and(|now| *end <= now))
     }
 
     /// kubeadm's certificates that are valid but expire within a month. Kubelets renew their own.
-    pub(crate) fn ending(&self) -> impl Iterator<Item = &(String, Timestamp)> {
+    pub(crate) fn expiring_certificates(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
         all.filter(|(subject, end)| {
             let own = subject.contains("system:node:");
-            !own && self.past.is_some_and(|past| *end > past) && self.is_within_a_month(*end)
+            !own && self.earlier_clock.is_some_and(|now| *end > now) && self.is_within_a_month(*end)
         })
     }
 
@@ -215,7 +215,9 @@ impl NodeObservation {
 
     /// Whether a time is in the past or within the next month.
     pub(crate) fn is_within_a_month(&self, moment: Timestamp) -> bool {
-        let month = self.past.and_then(|past| past.checked_add(MONTH).ok());
+        let month = self
+            .earlier_clock
+            .and_then(|now| now.checked_add(MONTH).ok());
         month.is_some_and(|month| moment <= month)
     }
 

@@ -11,7 +11,7 @@ use regent_model::plan::{ImageArchive, NodePlan, Plan};
 use crate::actions::control_plane::is_foreign;
 use crate::actions::endpoint_reachability::TRIES;
 use crate::actions::{control_plane, in_place, node_settings};
-use crate::lookup::{connect_api, known, run_script, session};
+use crate::lookup::{connect_api, planned_or_leaving, run_script, session};
 use crate::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
 
 /// The directory for binaries that regent lends a node during a backup, a restore or an upgrade. `/run` may be mounted
@@ -19,7 +19,7 @@ use crate::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
 pub(crate) const LENT: &str = "/var/lib/regent/lent";
 
 /// Copies statically linked binaries from the lab's image into [`LENT`] on a node. The caller removes them.
-pub(crate) async fn lend(
+pub(crate) async fn lend_binaries(
     site: &Site,
     node: &NodeName,
     programs: &[&str],
@@ -31,7 +31,7 @@ pub(crate) async fn lend(
     };
     let image = site.lab.record().image.ok_or_else(none)?;
     for name in programs {
-        in_place::give(site, &image, node, name, &format!("{LENT}/{name}")).await?;
+        in_place::copy_binary_to_node(site, &image, node, name, &format!("{LENT}/{name}")).await?;
     }
     Ok(())
 }
@@ -42,10 +42,10 @@ pub(crate) async fn with_etcdutl(
     node: &NodeName,
     script: &str,
 ) -> Result<String, ReconcileError> {
-    if known(site, node)?.kind().has_regent_image() {
+    if planned_or_leaving(site, node)?.kind().has_regent_image() {
         return Ok(script.to_owned());
     }
-    lend(site, node, &["etcdutl"]).await?;
+    lend_binaries(site, node, &["etcdutl"]).await?;
     Ok(format!(
         "trap \"rm -rf {LENT}\" EXIT\nPATH={LENT}:$PATH\n(\n{script})\n"
     ))
@@ -196,7 +196,7 @@ pub(crate) async fn supports_preloaded_proxy(site: &Site) -> Result<bool, Reconc
 /// Removes regent's kube-proxy image from a node if it cannot work in this cluster, so that the node pulls upstream's.
 pub(crate) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     // A host node of an adopted cluster has none of regent's builds.
-    if !site.plan.may_be_adopted() || !known(site, node)?.kind().has_regent_image() {
+    if !site.plan.may_be_adopted() || !planned_or_leaving(site, node)?.kind().has_regent_image() {
         return Ok(());
     }
     let proxy = format!("registry.k8s.io/kube-proxy:{}", site.plan.kubernetes.tag());

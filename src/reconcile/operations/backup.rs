@@ -139,7 +139,7 @@ async fn command(
         true => &["age"],
         false => &["age", "etcdctl", "etcdutl"],
     };
-    adopted::lend(site, node, lacking).await?;
+    adopted::lend_binaries(site, node, lacking).await?;
     let script = script(&site.plan.layout, &site.plan.cluster, plan);
     let script = node_file(format!("{LENT}/backup"), 0o700, script.into());
     let session = session(site, node)?;

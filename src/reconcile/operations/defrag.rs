@@ -136,7 +136,7 @@ pub(crate) async fn caught_up(
     });
     caught_up
         .await
-        .map_err(|late| ReconcileError::behind(&node.name, late))
+        .map_err(|late| ReconcileError::not_caught_up(&node.name, late))
 }
 
 fn refused(node: Option<&NodePlan>, why: &str) -> ReconcileError {

@@ -13,7 +13,7 @@ pub use authorities::{Authorities, rotate_authorities};
 pub(crate) use restart::await_api_server;
 pub use secrets_key::{Rotated, rotate_secrets_key};
 pub(crate) use secrets_key::{reencrypt, seal};
-pub use service_account_key::{Signed, rotate_service_account_key};
+pub use service_account_key::{SigningKeyRotation, rotate_service_account_key};
 pub(crate) use trust::trust;
 
 use regent_clients::kubernetes::retry;
@@ -115,7 +115,7 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
 
 /// Passes the failpoint after a node's step of a rotation.
 fn pass_failpoint(step: &str, node: &NodePlan) {
-    failpoint::pass(&format_args!("{step} {}", node.name), Moment::After);
+    failpoint::kill_if_set(&format_args!("{step} {}", node.name), Moment::After);
 }
 
 /// The modification time of a node's file, in Unix seconds by the node's clock.

@@ -325,7 +325,7 @@ mod tests {
         let ends = |days: i64| now + jiff::SignedDuration::from_hours(days * 24);
         for inside in observed.nodes.values_mut() {
             if let Inside::Answers(guest) = inside {
-                guest.past = Some(now);
+                guest.earlier_clock = Some(now);
                 guest.certificates = vec![("CN=a".into(), ends(10)), ("CN=b".into(), ends(300))];
                 guest.authorities = vec![("CN=kubernetes".into(), ends(3000))];
             }

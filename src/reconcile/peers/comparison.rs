@@ -12,7 +12,7 @@ use regent_infra::os::{DEBIAN, Family};
 use serde_json::Value;
 
 use super::replica::Replica;
-use super::static_pods::{with_name, words};
+use super::static_pods::{command_line, with_name};
 use super::substitution::has_word;
 use super::{Gap, Pair};
 
@@ -210,7 +210,7 @@ pub(super) fn of_host_names(pair: &Pair<'_>, settings: &str) -> Vec<Requirement>
 /// The CA certificates that were added to the peer's trust store.
 pub(super) fn of_authorities(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirement> {
     let api_server = replica.control_plane.get("kube-apiserver");
-    let flags = words(api_server.unwrap_or(&Value::Null));
+    let flags = command_line(api_server.unwrap_or(&Value::Null));
     let has = |name| !with_name(&flags, name).is_empty();
     let for_oidc = has("oidc-issuer-url") && !has("oidc-ca-file");
     let (directory, update) = match *family(pair) == DEBIAN {

@@ -15,7 +15,7 @@ use super::extra_pods::{self, ExtraPod};
 use super::facts::{Facts, document, items, text};
 use super::files::Paths;
 use super::kubelet::Kubelet;
-use super::static_pods::{self, COMPONENTS, Versions, configured_flags, words};
+use super::static_pods::{self, COMPONENTS, Versions, command_line, configured_flags};
 use super::substitution::{Substitution, has_word, is_own};
 use super::{Cluster, Gap, MANIFESTS, Pair, node_object, units};
 use crate::lookup::node_file;
@@ -195,7 +195,7 @@ impl Replica {
 
     /// The host's file that a flag of a control-plane pod names.
     pub(crate) fn host_path_of(&self, component: &str, name: &str) -> Option<Utf8PathBuf> {
-        let mut flags = words(self.control_plane.get(component)?)
+        let mut flags = command_line(self.control_plane.get(component)?)
             .into_iter()
             .filter_map(parse_flag);
         let (_, value) = flags.find(|(flag, _)| *flag == name)?;
@@ -266,7 +266,7 @@ fn address_gaps(pair: &Pair<'_>, component: &str, pod: &Value) -> Vec<Gap> {
     let peer = &pair.peer.name;
     let mut foreign = pair.peers.all("address");
     foreign.retain(|it| !pair.own.all("address").contains(it));
-    let flags = words(pod).into_iter().filter_map(parse_flag);
+    let flags = command_line(pod).into_iter().filter_map(parse_flag);
     let gaps = flags.filter_map(|(name, value)| {
         if !is_own(name) {
             let is_kubeadms = ["etcd-servers", "initial-cluster"].contains(&name);

@@ -80,7 +80,7 @@ impl Versions<'_> {
     }
 
     fn command(&self) -> Vec<&str> {
-        let (rendered, peers) = (words(self.rendered), words(self.peers));
+        let (rendered, peers) = (command_line(self.rendered), command_line(self.peers));
         let kubeadm_decides = |name: &str| {
             // regent binds the API server to the node's address if a load balancer shares its port.
             let is_regents = |word: &&str| word.ends_with("=$(NODE_ADDRESS)");
@@ -128,7 +128,7 @@ fn add_missing(to: &mut Value, from: &Value, list: &str, keys: &[&str]) {
 }
 
 /// The command and arguments of a pod's first container.
-pub(super) fn words(pod: &Value) -> Vec<&str> {
+pub(super) fn command_line(pod: &Value) -> Vec<&str> {
     container_words(&pod["spec"]["containers"][0])
 }
 
@@ -155,7 +155,7 @@ pub(super) fn configured_flags(section: &Value) -> Vec<(String, String)> {
 
 /// Turns etcd's pod from `kubeadm init` into that of `kubeadm join`, except for the list of members.
 pub(super) fn as_joining(mut pod: Value) -> Value {
-    let has_state = !with_name(&words(&pod), "initial-cluster-state").is_empty();
+    let has_state = !with_name(&command_line(&pod), "initial-cluster-state").is_empty();
     if let (Some(at), false) = (members_at(&pod), has_state)
         && let Some(Value::Array(command)) = pod.pointer_mut(COMMAND)
     {
@@ -190,7 +190,7 @@ pub(super) fn patch(rendered: &Value, merged: &Value) -> Value {
 
 /// Names the settings in which the merged pod differs from kubeadm's. Values may be secret and are left out.
 pub(super) fn edits(rendered: &Value, merged: &Value) -> Vec<String> {
-    let (before, after) = (words(rendered), words(merged));
+    let (before, after) = (command_line(rendered), command_line(merged));
     let flags = before
         .iter()
         .chain(&after)
@@ -276,7 +276,7 @@ pub(super) mod tests {
         rendered["spec"]["containers"][0]["image"] = json!("own/image:2");
         let peers = pod("etcd", "--experimental-watch=5s --own=1");
         let result = merged(&rendered, &peers, false);
-        assert_eq!(words(&result), ["etcd", "--own=1", "--watch=5s"]);
+        assert_eq!(command_line(&result), ["etcd", "--own=1", "--watch=5s"]);
         assert_eq!(edits(&rendered, &result), ["--own"]);
         let same = merged(&rendered, &peers, true);
         assert_eq!(same["spec"]["containers"][0]["image"], "own/image:1");

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::comparison::{self, Requirement};
 use super::replica::Replica;
+use super::static_pods::command_line;
 use super::static_pods::tests::pod;
-use super::static_pods::words;
 use super::*;
 use crate::fixture::assert_contains;
 
@@ -119,7 +119,10 @@ fn restated_flags_reach_new_nodes() {
         "volume auth",
     ];
     assert_eq!(pods[0].edits, expected);
-    assert_eq!(words(&pods[0].pod)[1], "--advertise-address=192.0.2.12");
+    assert_eq!(
+        command_line(&pods[0].pod)[1],
+        "--advertise-address=192.0.2.12"
+    );
     assert_eq!(pods[1].patch, None);
     let replica = case.replica();
     assert!(replica.paths.copied.contains("/srv/auth"));
@@ -146,7 +149,7 @@ fn a_peers_address_in_a_flag_is_adapted() {
     );
     let pods = case.merged(&[etcd, api_server]);
     assert_eq!(
-        words(&pods[0].pod)[1],
+        command_line(&pods[0].pod)[1],
         "--listen-metrics-urls=http://192.0.2.12:2381"
     );
     assert!(pods[0].patch.is_some());

@@ -343,7 +343,7 @@ mod tests {
             next(&plan, None, &observed).actions,
             std::slice::from_ref(&revive)
         );
-        observed.run.after(&revive);
+        observed.run.record_success(&revive);
         let then = next(&plan, None, &observed).actions;
         assert!(matches!(*then, [Action::AwaitEtcd(_)]), "{then:?}");
     }

@@ -9,7 +9,7 @@ use crate::observe::state::{NodeObservation, Stage};
 
 impl<'a> Facts<'a> {
     /// The fingerprints of the CAs that nodes have, or that load balancers trust.
-    fn known(&self) -> impl Iterator<Item = &'a str> {
+    fn known_fingerprints(&self) -> impl Iterator<Item = &'a str> {
         self.wanted.nodes.iter().filter_map(|node| self.ca(node))
     }
 
@@ -27,7 +27,7 @@ impl<'a> Facts<'a> {
         ) else {
             return false;
         };
-        let mut known = self.known().peekable();
+        let mut known = self.known_fingerprints().peekable();
         known.peek().is_some() && known.all(|ca| ca != trusted)
     }
 
@@ -48,7 +48,7 @@ impl<'a> Facts<'a> {
     /// The CA that the lab's kubeconfig trusts, if a node has it.
     fn trusted_ca_on_nodes(&self) -> Option<&'a str> {
         let trusted = self.observed.trusted.as_deref();
-        trusted.filter(|trusted| self.known().any(|ca| ca == *trusted))
+        trusted.filter(|trusted| self.known_fingerprints().any(|ca| ca == *trusted))
     }
 
     /// The most common CA among Kubernetes nodes. On a tie, a node with etcd data wins.
@@ -63,7 +63,7 @@ impl<'a> Facts<'a> {
         // On a further tie, the first node wins.
         let most = own.into_iter().rev();
         let mut alike = BTreeMap::<_, usize>::new();
-        for ca in self.known() {
+        for ca in self.known_fingerprints() {
             *alike.entry(ca).or_default() += 1;
         }
         let most = most.max_by_key(|(ca, data)| (alike.get(ca).copied(), *data));
@@ -75,7 +75,7 @@ impl<'a> Facts<'a> {
         let mut holders = BTreeMap::<_, Vec<_>>::new();
         for node in self.wanted.control_plane() {
             let holds = |guest: &&NodeObservation| {
-                !self.at(node, Stage::Blank) || guest.kubeadm.restorable(node)
+                !self.is_at_stage(node, Stage::Blank) || guest.kubeadm.restorable(node)
             };
             if let Some(ca) = self
                 .guest(node)
@@ -93,8 +93,9 @@ impl<'a> Facts<'a> {
     fn is_ambiguous(&self) -> bool {
         let holders = self.holders();
         let taken = self.most_common_ca().filter(|ca| holders.contains_key(ca));
-        let alone = self.recorded.is_some() && self.known().count() == 1;
-        let doubted = taken.is_some_and(|taken| alone || self.known().any(|ca| ca != taken));
+        let alone = self.recorded.is_some() && self.known_fingerprints().count() == 1;
+        let doubted =
+            taken.is_some_and(|taken| alone || self.known_fingerprints().any(|ca| ca != taken));
         !self.rotating && (holders.len() > 1 || (doubted && !self.silent().is_empty()))
     }
 

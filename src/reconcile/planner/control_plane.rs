@@ -63,7 +63,7 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
         }
     }
     let partial = facts.etcd_nodes();
-    for node in partial.filter(|node| facts.at(node, Stage::Partial)) {
+    for node in partial.filter(|node| facts.is_at_stage(node, Stage::Partial)) {
         let data = facts.shows(node, |guest| guest.kubeadm.data);
         match data {
             // The other cluster was created by hand, and its data may be what the user wants.
@@ -81,7 +81,7 @@ fn without_any_data(facts: &Facts<'_>, next: &mut Next) {
 pub(super) fn is_blank(facts: &Facts<'_>, name: &str) -> bool {
     let mut nodes = facts.wanted.etcd_nodes();
     nodes.any(|node| {
-        let answers = facts.guest(node).is_some() && !facts.at(node, Stage::Busy);
+        let answers = facts.guest(node).is_some() && !facts.is_at_stage(node, Stage::Busy);
         node.name.as_str() == name && answers && !facts.has_etcd_data(node)
     })
 }
@@ -130,8 +130,9 @@ fn repair_nodes<'a>(facts: &Facts<'a>, next: &mut Next) -> Option<(&'a NodePlan,
         };
         let member = etcd.member(node).filter(|_| stage != Stage::Busy);
         // The node's data is another cluster's, or that of a member that never voted.
-        let useless =
-            |member: &Member| member.learner || etcd.stray(&node.name) || facts.is_foreign(node);
+        let useless = |member: &Member| {
+            member.learner || etcd.is_in_another_cluster(&node.name) || facts.is_foreign(node)
+        };
         match (stage, member) {
             (Stage::Busy, _) => {}
             (Stage::Whole | Stage::Partial, member)
@@ -201,7 +202,7 @@ fn prepare_for_join(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
     let joining = facts
         .etcd_nodes()
-        .any(|node| facts.at(node, Stage::Blank) && etcd.member(node).is_none());
+        .any(|node| facts.is_at_stage(node, Stage::Blank) && etcd.member(node).is_none());
     if !joining || !next.actions.is_empty() {
         return;
     }
@@ -229,7 +230,7 @@ fn can_rejoin(facts: &Facts<'_>, node: &NodePlan) -> bool {
         _ if !node.kind().is_installed_by_regent() => false,
         NodeRole::Etcd => facts
             .nodes_with_role(NodeRole::Etcd)
-            .any(|other| facts.at(other, Stage::Whole)),
+            .any(|other| facts.is_at_stage(other, Stage::Whole)),
         _ => facts.healthy_control_plane().is_some(),
     }
 }
@@ -273,7 +274,7 @@ pub(super) fn without_data(facts: &Facts<'_>, role: NodeRole) -> bool {
 }
 
 /// The node for the first `kubeadm init`: the one that has the CA.
-pub(super) fn first(facts: &Facts<'_>) -> Option<NodeName> {
+pub(super) fn bootstrap_node(facts: &Facts<'_>) -> Option<NodeName> {
     if !without_data(facts, NodeRole::ControlPlane) {
         return None;
     }

@@ -27,13 +27,13 @@ pub(super) fn refuse_removal(facts: &Facts<'_>, next: &mut Next) {
 
 /// Switches the control-plane nodes. An API server loads a new certificate without a restart.
 pub(super) fn switch_control_plane(facts: &Facts<'_>, next: &mut Next) {
-    let before = before(facts);
+    let before = plan_before_move(facts);
     if let Some(before) = before.filter(|plan| !facts.observed.etcd.has_outgrown(plan)) {
         let given_up = &facts.observed.run.given_up;
         let joined = before
             .nodes
             .iter()
-            .filter(|node| facts.at(node, Stage::Whole) && !given_up.contains(&node.name));
+            .filter(|node| facts.is_at_stage(node, Stage::Whole) && !given_up.contains(&node.name));
         let names = joined.map(|node| &node.name);
         let unsaved = names.filter(|name| !facts.observed.saved.contains(*name));
         next.actions.extend(unsaved.cloned().map(Action::Save));
@@ -108,7 +108,7 @@ pub(super) fn switch_clients(facts: &Facts<'_>, next: &mut Next) {
     }
     let mut workers = facts.nodes_with_role(NodeRole::Worker);
     let elsewhere =
-        workers.find(|node| facts.at(node, Stage::Whole) && !uses_endpoint(facts, node));
+        workers.find(|node| facts.is_at_stage(node, Stage::Whole) && !uses_endpoint(facts, node));
     next.act_on(elsewhere, Action::Repoint);
 }
 
@@ -122,12 +122,12 @@ pub(super) fn is_settled(facts: &Facts<'_>) -> bool {
 
 /// Whether clients may still use this node's address, which was the endpoint.
 pub(super) fn may_still_be_endpoint(facts: &Facts<'_>, node: &NodePlan) -> bool {
-    let was = before(facts).is_some_and(|plan| plan.network.endpoint == node.address);
+    let was = plan_before_move(facts).is_some_and(|plan| plan.network.endpoint == node.address);
     was && !is_settled(facts)
 }
 
 /// The recorded plan, if the cluster is moving from a single node's address to a load balancer.
-fn before<'a>(facts: &Facts<'a>) -> Option<&'a Plan> {
+fn plan_before_move<'a>(facts: &Facts<'a>) -> Option<&'a Plan> {
     let plain = facts
         .recorded
         .filter(|plan| plan.endpoint == Endpoint::None);
@@ -143,7 +143,7 @@ fn uses_endpoint(facts: &Facts<'_>, node: &NodePlan) -> bool {
 
 /// Whether a node still resolves the endpoint's name to the old control-plane node.
 fn resolves_to_old_node(facts: &Facts<'_>, node: &NodePlan) -> bool {
-    let old = before(facts).map(|plan| plan.network.endpoint);
+    let old = plan_before_move(facts).map(|plan| plan.network.endpoint);
     let old = old.filter(|old| *old != node.address);
     old.is_some() && facts.shows(node, |guest| guest.place == old)
 }

@@ -98,7 +98,7 @@ impl ObservedState {
     }
 
     fn apply(&mut self, wanted: &IndexedPlan<'_>, action: &Action) {
-        self.run.after(action);
+        self.run.record_success(action);
         match action {
             Action::Start(node) => self.started(wanted, node),
             Action::Configure(node) => {
@@ -242,7 +242,7 @@ impl ObservedState {
                 (guest.kubelet, guest.pinned) = (true, false);
             }
             Action::Register(node) | Action::Mark(node) => {
-                self.known(wanted, node, matches!(action, Action::Mark(_)));
+                self.add_node(wanted, node, matches!(action, Action::Mark(_)));
             }
             Action::Label(node) => {
                 if let Some((known, planned)) = self.node_mut(node).zip(wanted.node(node)) {
@@ -301,7 +301,7 @@ impl ObservedState {
         let joined = joined.filter(|node| node.joins() && self.stage(node) == Some(Stage::Whole));
         let joined: Vec<_> = joined.collect();
         for node in joined {
-            self.known(wanted, &node.name, node.role == NodeRole::ControlPlane);
+            self.add_node(wanted, &node.name, node.role == NodeRole::ControlPlane);
         }
         let api = self.api_mut();
         api.manifests = Some(fingerprint::of_manifests(&wanted.manifests));
@@ -393,13 +393,13 @@ impl ObservedState {
             if planned.has_member() {
                 self.votes(planned);
             }
-            self.known(wanted, node, control_plane);
+            self.add_node(wanted, node, control_plane);
         }
         self.api_mut().ready = true;
     }
 
     /// Adds a Node. [`Self::expect_all`] drops an earlier one of the same name.
-    fn known(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName, control_plane: bool) {
+    fn add_node(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName, control_plane: bool) {
         let api = self.api_mut();
         let planned = wanted.node(node);
         let mut known = NodeStatus {

@@ -63,7 +63,9 @@ pub(super) fn repair_api_servers(facts: &Facts<'_>, next: &mut Next) {
     // One node at a time, because a renewal briefly stops its API server.
     let client_certificate = facts.wanted.etcd_client();
     let other = servers().find(|node| {
-        let guest = facts.guest(node).filter(|_| facts.at(node, Stage::Whole));
+        let guest = facts
+            .guest(node)
+            .filter(|_| facts.is_at_stage(node, Stage::Whole));
         client_certificate.is_some()
             && guest.is_some_and(|guest| guest.etcd_client.as_ref() != client_certificate)
     });
@@ -97,7 +99,7 @@ pub(super) fn join(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
     let outside = facts
         .nodes_with_role(NodeRole::Etcd)
-        .filter(|node| facts.at(node, Stage::Blank));
+        .filter(|node| facts.is_at_stage(node, Stage::Blank));
     let outside = outside.filter(|_| etcd.quorum);
     let silent = etcd.silent();
     for name in outside.map(|node| node.name.clone()) {

@@ -80,10 +80,10 @@ impl<'a> Facts<'a> {
 
     /// Whether a node has fully joined this cluster.
     pub(super) fn has_joined(&self, node: &NodePlan) -> bool {
-        self.at(node, Stage::Whole) && !self.is_foreign(node)
+        self.is_at_stage(node, Stage::Whole) && !self.is_foreign(node)
     }
 
-    pub(super) fn at(&self, node: &NodePlan, stage: Stage) -> bool {
+    pub(super) fn is_at_stage(&self, node: &NodePlan, stage: Stage) -> bool {
         self.observed.stage(node) == Some(stage)
     }
 
@@ -113,7 +113,7 @@ impl<'a> Facts<'a> {
     pub(super) fn votes(&self, node: &NodePlan) -> bool {
         let etcd = &self.observed.etcd;
         let votes = etcd.member(node).is_some_and(|member| !member.learner);
-        votes && !etcd.stray(&node.name)
+        votes && !etcd.is_in_another_cluster(&node.name)
     }
 
     /// Describes the evidence, in the lab or on a node, that a cluster has existed.
@@ -127,9 +127,9 @@ impl<'a> Facts<'a> {
         if recorded.next().is_some() {
             return Some("regent has a record of a cluster".to_owned());
         }
-        let joined = self
-            .nodes()
-            .find(|node| node.joins() && !node.has_member() && self.at(node, Stage::Whole))?;
+        let joined = self.nodes().find(|node| {
+            node.joins() && !node.has_member() && self.is_at_stage(node, Stage::Whole)
+        })?;
         Some(format!("{} has joined a cluster", joined.name))
     }
 
@@ -171,6 +171,6 @@ impl<'a> Facts<'a> {
 
     /// Whether a node has yet to join.
     pub(super) fn has_to_join(&self, node: &NodePlan) -> bool {
-        node.role != NodeRole::LoadBalancer && self.at(node, Stage::Blank)
+        node.role != NodeRole::LoadBalancer && self.is_at_stage(node, Stage::Blank)
     }
 }

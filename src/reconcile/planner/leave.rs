@@ -76,7 +76,7 @@ fn serves(known: &NodeStatus) -> bool {
 pub(super) fn refuse_last_copy(facts: &Facts<'_>) -> Option<Refusal> {
     let member = facts
         .etcd_nodes()
-        .find(|node| facts.at(node, Stage::Whole) && facts.votes(node));
+        .find(|node| facts.is_at_stage(node, Stage::Whole) && facts.votes(node));
     let kept = |role| match role {
         NodeRole::ControlPlane => facts.healthy_control_plane().is_some(),
         NodeRole::Etcd => member.is_some(),

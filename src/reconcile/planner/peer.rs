@@ -9,7 +9,10 @@ use super::{Facts, Next, RefusalKind};
 /// another node.
 pub(super) fn refuse_peer_url_mismatch(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
-    for node in facts.etcd_nodes().filter(|node| !etcd.stray(&node.name)) {
+    for node in facts
+        .etcd_nodes()
+        .filter(|node| !etcd.is_in_another_cluster(&node.name))
+    {
         let (name, place) = (&node.name, etcd::peer_url(node.address));
         let id = etcd.statuses.get(name).map(|status| status.id);
         let own = etcd.voters().find(|member| Some(member.id) == id);

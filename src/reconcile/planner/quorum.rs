@@ -15,7 +15,7 @@ use crate::observe::state::etcd::{Database, MemberDisk};
 /// Handles an etcd that has data, on the nodes `holders`, but no quorum.
 pub(super) fn recover(facts: &Facts<'_>, next: &mut Next, holders: &[&NodePlan]) {
     for node in holders {
-        if facts.at(node, Stage::Partial) {
+        if facts.is_at_stage(node, Stage::Partial) {
             restore(facts, next, node);
         }
     }
@@ -335,7 +335,7 @@ fn survivor<'a>(
 ) -> Option<&'a NodePlan> {
     let etcd = &facts.observed.etcd;
     let joined: Vec<_> = holders
-        .filter(|node| facts.at(node, Stage::Whole))
+        .filter(|node| facts.is_at_stage(node, Stage::Whole))
         .filter(|node| etcd.database(&node.name).is_none() || is_sound(facts, node))
         .collect();
     // On a tie, the first node wins.

@@ -122,7 +122,7 @@ fn expired_and_expiring_certificates_are_renewed() {
     for node in ["m1", "m2", "w1"] {
         change(&mut observed, node, |guest| {
             guest.certificates = vec![("CN=ended".to_owned(), ended)];
-            guest.past = Some(ended);
+            guest.earlier_clock = Some(ended);
         });
     }
     assert_eq!(
@@ -145,7 +145,7 @@ fn expired_and_expiring_certificates_are_renewed() {
                 "O=system:nodes, CN=system:node:m1".to_owned(),
                 ended + jiff::SignedDuration::from_hours(1),
             ));
-            guest.past = Some(ended);
+            guest.earlier_clock = Some(ended);
         });
     }
     assert_eq!(
@@ -157,7 +157,7 @@ fn expired_and_expiring_certificates_are_renewed() {
     for node in ["m1", "m2", "w1"] {
         change(&mut observed, node, |guest| {
             guest.certificates = vec![("CN=ended".to_owned(), ended)];
-            guest.past = ended.checked_sub(jiff::SignedDuration::from_secs(1)).ok();
+            guest.earlier_clock = ended.checked_sub(jiff::SignedDuration::from_secs(1)).ok();
         });
     }
     assert_eq!(actions(&plan, &observed), ["settle"]);

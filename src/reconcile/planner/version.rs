@@ -26,7 +26,7 @@ pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
     let wanted = facts.wanted;
     let is_known = |node: &NodePlan| facts.api_node(&node.name).is_some();
     let comes = |node: &NodePlan| {
-        let outside = !is_known(node) && !facts.at(node, Stage::Whole);
+        let outside = !is_known(node) && !facts.is_at_stage(node, Stage::Whole);
         node.joins() && node.kind().is_installed_by_regent() && outside
     };
     let upgraded = Plan {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;
-use regent_clients::kubernetes::{BlockedDrain, Inventory, Outlook};
+use regent_clients::kubernetes::{BlockedDrain, EvictionObstacle, Inventory};
 use regent_infra::site::SkippableCheck;
 use regent_model::event::abridged;
 use regent_model::name::NodeName;
@@ -35,20 +35,24 @@ pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
         if reported.insert((node, blocked.budget.clone())) {
             report
                 .obstacles
-                .extend(budget(node, &blocked, scope.in_flux));
+                .extend(disruption_budget_obstacle(node, &blocked, scope.in_flux));
         }
     }
     report
 }
 
 /// The obstacle for a budget. While the cluster is `in_flux`, only a budget that can never allow the eviction counts.
-fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Option<Obstacle> {
+fn disruption_budget_obstacle(
+    node: Option<&NodeName>,
+    blocked: &BlockedDrain,
+    in_flux: bool,
+) -> Option<Obstacle> {
     let wait = match &blocked.outlook {
-        Outlook::NoSpareReplica | Outlook::Overlaps(_) => None,
+        EvictionObstacle::NoSpareReplica | EvictionObstacle::Overlaps(_) => None,
         _ if in_flux => return None,
-        Outlook::NoOtherNode => None,
-        Outlook::ReplicasUnhealthy => Some(std::time::Duration::ZERO),
-        Outlook::Recovering => Some(STALL),
+        EvictionObstacle::NoOtherNode => None,
+        EvictionObstacle::ReplicasUnhealthy => Some(std::time::Duration::ZERO),
+        EvictionObstacle::Recovering => Some(STALL),
     };
     let (why, fix) = blocked.outlook.explain();
     let BlockedDrain { budget, pod, .. } = blocked;

@@ -62,7 +62,7 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
                     .any(|it| on_node.starts_with(&it.node_path))
                 || (node.kind().is_host()
                     && (mounted.is_some() || is_read_from_server(plan, setting)));
-            setting.reaches(node) && !is_supplied
+            setting.runs_on(node) && !is_supplied
         };
         let provided: &[&str] = match setting.component {
             "kubelet" => &MADE_AT_BOOT,

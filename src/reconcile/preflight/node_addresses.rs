@@ -21,7 +21,7 @@ pub(super) struct Setting<'a> {
 
 impl Setting<'_> {
     /// Whether the component runs on the node.
-    pub(super) fn reaches(&self, node: &NodePlan) -> bool {
+    pub(super) fn runs_on(&self, node: &NodePlan) -> bool {
         match self.component {
             "etcd" => node.has_member(),
             "kubelet" => node.joins(),
@@ -99,7 +99,7 @@ pub(super) fn check(plan: &Plan, created: &[&NodePlan]) -> Vec<Obstacle> {
 }
 
 fn obstacle(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option<Obstacle> {
-    let created = created.iter().filter(|node| setting.reaches(node));
+    let created = created.iter().filter(|node| setting.runs_on(node));
     let (flag, origin) = (
         setting.flag.to_lowercase().replace('-', ""),
         &setting.origin,
@@ -127,7 +127,7 @@ fn obstacle(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option
     } else if matches!(&*flag, "providerid" | "podcidr") && !setting.value.is_empty() {
         plan.nodes
             .iter()
-            .filter(|node| setting.reaches(node))
+            .filter(|node| setting.runs_on(node))
             .nth(1)?;
         let others = names(created.collect())?;
         (

@@ -1,7 +1,7 @@
 //! Predicts what the loss of a node would do to the user's workloads, with the command that shows it.
 
 use jiff::Timestamp;
-use regent_clients::kubernetes::{Kubernetes, Outlook, Risk, RiskKind};
+use regent_clients::kubernetes::{EvictionObstacle, Kubernetes, Risk, RiskKind};
 use regent_infra::host_checks::{Finding, doubtful, finding, fine};
 use regent_infra::node::quoted;
 use regent_model::event::{abridged, chain};
@@ -171,12 +171,17 @@ fn volumes(risk: &Risk, claims: &[String], spread: bool, services: Option<String
     }
 }
 
-fn blocked_drain(risk: &Risk, pod: &str, outlook: &Outlook, services: Option<String>) -> Text {
+fn blocked_drain(
+    risk: &Risk,
+    pod: &str,
+    outlook: &EvictionObstacle,
+    services: Option<String>,
+) -> Text {
     let (why, fix) = outlook.explain();
     let Risk { object, node, .. } = risk;
     let services = services.unwrap_or_else(|| "no Service".to_owned());
     let warning = match outlook {
-        Outlook::NoOtherNode => "; the command below really evicts pods",
+        EvictionObstacle::NoOtherNode => "; the command below really evicts pods",
         _ => "",
     };
     Text {
@@ -203,7 +208,7 @@ fn command(risk: &Risk) -> String {
     );
     let script = match outlook {
         // This budget allows the first evictions, so a dry run would succeed. `--force` would delete pods for good.
-        Outlook::NoOtherNode => {
+        EvictionObstacle::NoOtherNode => {
             format!("{drain}; status=$?; {}; exit $status", kubectl("uncordon"))
         }
         _ => format!("{drain} --force --dry-run=server"),
@@ -229,7 +234,7 @@ mod tests {
         }
     }
 
-    fn drain(outlook: Outlook) -> RiskKind {
+    fn drain(outlook: EvictionObstacle) -> RiskKind {
         let pod = "shop/web-1".to_owned();
         RiskKind::BlockedDrain { pod, outlook }
     }
@@ -244,7 +249,7 @@ mod tests {
             (one_node(2, 2), "oneNode"),
             (RiskKind::Webhook { backends: 1 }, "webhook"),
             (RiskKind::Volumes { claims, spread }, "boundVolume"),
-            (drain(Outlook::NoSpareReplica), "blockedDrain"),
+            (drain(EvictionObstacle::NoSpareReplica), "blockedDrain"),
         ] {
             let json = serde_json::to_value(describe(&risk(kind))).unwrap();
             assert_eq!([&json["state"], &json["risk"]], ["doubtful", id]);
@@ -261,8 +266,8 @@ mod tests {
     #[test]
     fn a_real_drain_is_announced_and_spares_pods_without_a_controller() {
         for (outlook, is_real) in [
-            (Outlook::NoOtherNode, true),
-            (Outlook::NoSpareReplica, false),
+            (EvictionObstacle::NoOtherNode, true),
+            (EvictionObstacle::NoSpareReplica, false),
         ] {
             let json = serde_json::to_value(describe(&risk(drain(outlook)))).unwrap();
             let has = |key: &str, text: &str| json[key].as_str().unwrap().contains(text);
@@ -278,7 +283,7 @@ mod tests {
         let lost = risk(RiskKind::Webhook { backends: 1 });
         let target: Target = last_word(&command(&lost)).parse().unwrap();
         assert_eq!(target.to_string(), format!("pod:shop/{}", lost.selector));
-        let mut hostile = risk(drain(Outlook::NoSpareReplica));
+        let mut hostile = risk(drain(EvictionObstacle::NoSpareReplica));
         hostile.node = "w'; reboot #".to_owned();
         let words = shlex::split(&last_word(&command(&hostile))).unwrap();
         assert_eq!(words[3], hostile.node);

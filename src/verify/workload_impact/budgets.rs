@@ -21,7 +21,7 @@ const CONTAINER_RESTARTS: &str = "containerRestarts";
 
 /// The default budget for the Services of a `pod:` target. It is enough for an application's own failover, and less than
 /// Kubernetes needs to notice a lost node.
-const TARGET_OUTAGE: Limit = Limit(Duration::from_secs(15));
+const DEFAULT_POD_TARGET_BUDGET: Limit = Limit(Duration::from_secs(15));
 
 /// The resources that a Service's outage is derived from.
 const OF_SERVICES: [Kind; 3] = [Kind::Services, Kind::EndpointSlices, Kind::Pods];
@@ -121,7 +121,7 @@ impl WorkloadBudgets {
         let by_default = of_target.iter().filter(|name| !has_budget(name));
         for (name, limit) in named
             .iter()
-            .chain(by_default.map(|it| (it, &TARGET_OUTAGE)))
+            .chain(by_default.map(|it| (it, &DEFAULT_POD_TARGET_BUDGET)))
         {
             let why = incomplete(&OF_SERVICES).or_else(|| match name.as_str() {
                 name if services.measured.contains(name) => None,

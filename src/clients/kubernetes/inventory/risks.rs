@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use self::index::{Group, Index};
 use super::selectors::as_text;
-use super::{Confidence, Inventory, Outlook, qualified};
+use super::{Confidence, EvictionObstacle, Inventory, qualified};
 use crate::kubernetes::pod::{namespace, volumes};
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
@@ -42,7 +42,10 @@ pub enum RiskKind {
     /// These claims have volumes that are each bound to a node. `spread`: the replicas are on several nodes.
     Volumes { claims: Vec<String>, spread: bool },
     /// A PodDisruptionBudget refuses to let this pod leave.
-    BlockedDrain { pod: String, outlook: Outlook },
+    BlockedDrain {
+        pod: String,
+        outlook: EvictionObstacle,
+    },
 }
 
 /// The part of a validating or mutating webhook configuration that names its backends.
@@ -102,7 +105,7 @@ impl Inventory {
         let mut risks: Vec<_> = webhooks.collect();
         risks.extend(index.reported().filter_map(|it| one_node(&index, it)));
         risks.extend(self.bound_volumes(&index));
-        risks.extend(self.blocking_budgets(&index, now));
+        risks.extend(self.disruption_budget_risks(&index, now));
         risks
     }
 
@@ -145,7 +148,7 @@ impl Inventory {
     }
 
     /// One risk for each budget, with the first node whose drain it stops.
-    fn blocking_budgets(&self, index: &Index<'_>, now: Timestamp) -> Vec<Risk> {
+    fn disruption_budget_risks(&self, index: &Index<'_>, now: Timestamp) -> Vec<Risk> {
         let selectors = self.budgets.iter().filter_map(|budget| {
             let selector = budget.spec.as_ref()?.selector.as_ref()?;
             Some((qualified(&budget.metadata), selector))
@@ -155,7 +158,9 @@ impl Inventory {
         let nodes: BTreeSet<_> = nodes.filter_map(|it| it.metadata.name.as_deref()).collect();
         let mut risks = BTreeMap::new();
         for (node, blocked) in self.blocked_drains(nodes.into_iter(), now) {
-            if blocked.outlook == Outlook::Recovering || risks.contains_key(&blocked.budget) {
+            if blocked.outlook == EvictionObstacle::Recovering
+                || risks.contains_key(&blocked.budget)
+            {
                 continue;
             }
             let (namespace, _) = blocked.budget.split_once('/').unwrap_or_default();

@@ -67,7 +67,7 @@ impl Lab {
         };
         let connection = &record.connection;
         (record.connection.machines, record.connection.adopted) =
-            reached(connection, machines(record.plan.as_ref(), plan));
+            add_reached_servers(connection, machines(record.plan.as_ref(), plan));
         record.connection.hosts = hosts(&record.connection, plan);
         record.connection.inherited |= !record.connection.adopted.is_empty();
         let route = match reach(paths, plan, &record.connection, events) {
@@ -142,7 +142,7 @@ pub(super) fn hosts(connection: &Connection, plan: &Plan) -> BTreeSet<NodeName> 
 }
 
 /// Adds the servers on which an interrupted `up` may have created a node, even if `cluster.yaml` no longer lists them.
-pub(super) fn reached(
+pub(super) fn add_reached_servers(
     before: &Connection,
     (mut machines, adopted): (BTreeMap<NodeName, MachineAddress>, BTreeSet<NodeName>),
 ) -> (BTreeMap<NodeName, MachineAddress>, BTreeSet<NodeName>) {
@@ -186,7 +186,7 @@ fn ensure_holder(
     // A holder for the other driver, which never had nodes, is useless.
     let connection = connection.filter(|connection| connection.driver == driver);
     let recorded = connection.and_then(|connection| connection.holder);
-    let living = connection.and_then(|_| holder::living(recorded, paths.root()));
+    let living = connection.and_then(|_| holder::find_running(recorded, paths.root()));
     if let Some(holder) = living {
         return Ok(holder);
     }

@@ -91,7 +91,7 @@ impl Presence {
         let connection = &record.connection;
         let is_marked = Lab::is_marked_stopped(paths);
         let is_up = match connection.uri {
-            None => holder::living(connection.holder, paths.root()).is_some(),
+            None => holder::find_running(connection.holder, paths.root()).is_some(),
             Some(_) if !connection.reachable.is_empty() && !is_marked => return Self::Remote,
             // `stop` and a reboot both remove the registration.
             Some(_) => !matches!(Host::of(&paths.state()).registered(paths), Ok(None)),
@@ -114,7 +114,7 @@ pub fn all(state: &camino::Utf8Path) -> Result<Vec<LabPaths>, LabError> {
     let here = entries.into_iter().flatten().flatten();
     let here =
         here.filter_map(|entry| Some(LabPaths::new(state, &entry.file_name().parse().ok()?)));
-    let elsewhere = Host::of(state).elsewhere(&directory).into_iter();
+    let elsewhere = Host::of(state).labs_of_other_states(&directory).into_iter();
     let elsewhere = elsewhere
         .filter_map(|(cluster, root)| Some(LabPaths::new(root.parent()?.parent()?, &cluster)));
     let mut all: Vec<_> = here.chain(elsewhere).collect();

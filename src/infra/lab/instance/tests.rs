@@ -139,7 +139,7 @@ fn a_machine_is_known_until_its_node_has_gone() {
         adopted: ["server1".parse().unwrap()].into(),
         ..Connection::new(Driver::Lxc)
     };
-    let (now, _) = enter::reached(&before, (machines(&["m1"]), Default::default()));
+    let (now, _) = enter::add_reached_servers(&before, (machines(&["m1"]), Default::default()));
     assert_eq!(now, machines(&["m1", "w2"]));
 }
 

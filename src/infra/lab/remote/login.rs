@@ -207,7 +207,7 @@ impl Login {
     }
 
     /// Returns the command line that logs in and runs a POSIX script, whatever the account's login shell is.
-    fn words(&self, script: &str) -> Vec<String> {
+    fn command_line(&self, script: &str) -> Vec<String> {
         let mut words = self.ssh(&[]);
         // The empty line separates an error of `sudo` from a profile's unfinished line.
         words.push(for_login_shell(&format!(
@@ -217,9 +217,9 @@ impl Login {
         words
     }
 
-    /// [`Self::words`] as a command.
+    /// [`Self::command_line`] as a command.
     pub(super) fn command(&self, script: &str) -> Command {
-        command(&self.words(script))
+        command(&self.command_line(script))
     }
 
     /// Returns the command that logs in, runs nothing there, and prints the line `ready` itself.
@@ -232,7 +232,7 @@ impl Login {
     pub(crate) fn transport(&self, script: &str) -> Transport {
         let frame = Frame::new();
         Transport {
-            words: self.words(&as_root(&frame.open(script))),
+            words: self.command_line(&as_root(&frame.open(script))),
             frame,
             preamble: Vec::new(),
             foreign_shell: false,
@@ -419,7 +419,7 @@ mod tests {
         for (address, runs) in [("127.0.0.1", true), ("198.51.100.77", false)] {
             // The user's configuration may lead elsewhere, whatever the file says.
             let machine: MachineAddress = address.parse().unwrap();
-            let mut words = Login::from(&machine).words("echo ran");
+            let mut words = Login::from(&machine).command_line("echo ran");
             let there = Command::new("sh").arg("-c").args(words.pop()).output();
             assert_eq!(there.unwrap().stdout == b"ran\n", runs, "{address}");
         }
@@ -430,7 +430,7 @@ mod tests {
     fn a_connection_is_shared_where_ssh_can_be_told_so() {
         let login = Login::from(&"192.0.2.11".parse::<MachineAddress>().unwrap());
         let first = |login: &Login| {
-            let words = login.words("true");
+            let words = login.command_line("true");
             ["ControlMaster=", "ControlPath="].map(|option| {
                 let mut values = words.iter().filter_map(|word| word.strip_prefix(option));
                 values.next().unwrap().to_owned()

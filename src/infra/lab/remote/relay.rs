@@ -136,7 +136,7 @@ pub(super) async fn relay(accepted: io::Result<TcpStream>, socket: &Utf8Path) {
     match accepted {
         Ok(near) => {
             let socket = socket.to_owned();
-            tokio::spawn(async move { carry(near, &socket).await });
+            tokio::spawn(async move { relay_connection(near, &socket).await });
         }
         // Probably out of file descriptors, which other connections may release.
         Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -144,7 +144,7 @@ pub(super) async fn relay(accepted: io::Result<TcpStream>, socket: &Utf8Path) {
 }
 
 /// Relays one connection. If the node refuses it, it is reset here; if the node is silent, it stays silent.
-async fn carry(mut near: TcpStream, socket: &Utf8Path) {
+async fn relay_connection(mut near: TcpStream, socket: &Utf8Path) {
     let carried = match UnixStream::connect(socket).await {
         Ok(mut far) => both_ways(&mut near, &mut far).await,
         // No `ssh` at the moment.

@@ -41,12 +41,12 @@ impl Libvirt {
     pub(super) fn at(place: &LabLocation) -> Result<Self> {
         match place.route.host() {
             None => Self::open(&place.uri),
-            Some(host) => Self::far(host),
+            Some(host) => Self::open_remote(host),
         }
     }
 
     /// Connects to a remote host's libvirt.
-    pub(super) fn far(host: &RemoteHost) -> Result<Self> {
+    pub(super) fn open_remote(host: &RemoteHost) -> Result<Self> {
         let uri = host.uri();
         let mut libvirt = Self::open(&host.libvirt_uri()).map_err(|error| match error {
             // Show the user's URI, not the forwarded socket.

@@ -96,7 +96,7 @@ unsafe extern "C" fn on_change(
 ) -> c_int {
     // SAFETY: the domain is valid for the time of the call, and so is its name.
     let name = unsafe { sys::virDomainGetName(domain) };
-    let Some((change, state)) = meaning(event, detail) else {
+    let Some((change, state)) = name_and_state(event, detail) else {
         return 0;
     };
     if !name.is_null() {
@@ -115,7 +115,7 @@ unsafe extern "C" fn free(sink: *mut c_void) {
 }
 
 /// Returns libvirt's word for an event and the state that follows from it; none for events that say nothing new.
-fn meaning(event: c_int, detail: c_int) -> Option<(&'static str, DomainState)> {
+fn name_and_state(event: c_int, detail: c_int) -> Option<(&'static str, DomainState)> {
     let by_itself = matches!(
         u32::try_from(detail),
         Ok(sys::VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN | sys::VIR_DOMAIN_EVENT_STOPPED_CRASHED)

@@ -268,7 +268,7 @@ fn process(output: &str, domain: &str) -> Option<ProcessId> {
 pub fn examine_host(uri: &RemoteUri) -> Result<String> {
     let directory = Utf8PathBuf::try_from(std::env::temp_dir()).unwrap_or_else(|_| "/tmp".into());
     let host = RemoteHost::log_in(uri, &[], &directory, &Events::none())?;
-    let libvirt = Libvirt::far(&host)?;
+    let libvirt = Libvirt::open_remote(&host)?;
     libvirt
         .offers(Accelerator::Emulated)
         .map_err(|error| ProviderError::NoQemu {

@@ -258,7 +258,7 @@ impl Inner {
         steps(node, &parts, installation.defers_images)
             .into_iter()
             .try_for_each(run)?;
-        self.tell(&node.name, "started", DomainState::Running);
+        self.broadcast_change(&node.name, "started", DomainState::Running);
         Ok(true)
     }
 

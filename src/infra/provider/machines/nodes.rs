@@ -91,8 +91,13 @@ impl Machines {
 
 impl Inner {
     /// Broadcasts a change of a node.
-    pub(super) fn tell(&self, node: &NodeName, change: &'static str, state: DomainState) {
-        DomainChange::tell(&self.changes, node, change, state);
+    pub(super) fn broadcast_change(
+        &self,
+        node: &NodeName,
+        change: &'static str,
+        state: DomainState,
+    ) {
+        DomainChange::broadcast_change(&self.changes, node, change, state);
     }
 
     /// The state of this lab's node on a server. Another cluster's node is an error.
@@ -127,7 +132,7 @@ impl Inner {
                 // A running node may have its link down.
                 machine.call(container::SCRIPT, "starting the node", "start")?;
                 if state != DomainState::Running {
-                    self.tell(node, "started", DomainState::Running);
+                    self.broadcast_change(node, "started", DomainState::Running);
                 }
                 Ok(state != DomainState::Running)
             }
@@ -208,7 +213,7 @@ impl Provider for Machines {
                 }
             }
             if state != DomainState::Undefined {
-                inner.tell(node, "undefined", DomainState::Undefined);
+                inner.broadcast_change(node, "undefined", DomainState::Undefined);
             }
             Ok(())
         })

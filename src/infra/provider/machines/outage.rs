@@ -81,7 +81,7 @@ impl Inner {
         call(function)?;
         call(&format!("confirm {}", limit()))?;
         if kills {
-            self.tell(node, "stopped", DomainState::Off);
+            self.broadcast_change(node, "stopped", DomainState::Off);
         }
         Ok(before)
     }
@@ -91,7 +91,7 @@ impl Inner {
         let output = machine.call(SCRIPT, "reverting the node's fault", "revert")?;
         let started = output.trim() == "off";
         if started {
-            self.tell(node, "started", DomainState::Running);
+            self.broadcast_change(node, "started", DomainState::Running);
         }
         Ok(started)
     }

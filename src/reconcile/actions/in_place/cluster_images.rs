@@ -15,10 +15,10 @@ use regent_model::plan::{ImageArchive, NodePlan, NodeRole, Plan};
 use regent_store::image::{self, NodeImage};
 use serde_json::Value;
 
-use super::{give, needed_images};
+use super::{copy_binary_to_node, needed_images};
 use crate::ReconcileError;
 use crate::actions::{addons, images};
-use crate::lookup::{connect_api, holds, run_script};
+use crate::lookup::{connect_api, run_script, script_succeeds};
 use crate::operations::adopted;
 
 const UPSTREAM: &str = "registry.k8s.io";
@@ -119,9 +119,9 @@ async fn pull(
     if image
         .program("crictl", node.architecture)
         .is_ok_and(|it| it.exists())
-        && !holds(site, &node.name, has_crictl).await?
+        && !script_succeeds(site, &node.name, has_crictl).await?
     {
-        give(site, image, &node.name, "crictl", &lent).await?;
+        copy_binary_to_node(site, image, &node.name, "crictl", &lent).await?;
     }
     match images::pull(site, &node.name, name).await? {
         None => Ok(None),
@@ -151,7 +151,7 @@ pub(super) async fn release_earlier(site: &Site, node: &NodePlan) {
         "for image in {}; do ctr --namespace k8s.io images label \"$image\" io.cri-containerd.pinned= || true; done",
         quoted(earlier)
     );
-    let _ = holds(site, &node.name, script).await;
+    let _ = script_succeeds(site, &node.name, script).await;
 }
 
 /// The images of a node's static pods: the stock `references`, as kubeadm names them with its `stored` configuration

@@ -11,7 +11,7 @@ use regent_model::plan::render::kubeadm::upgrade_arguments;
 use regent_model::plan::{NodeKind, NodePlan};
 use regent_store::image::NodeImage;
 
-use super::{give, refusal_of_setting};
+use super::{copy_binary_to_node, refusal_of_setting};
 use crate::actions::kubeadm;
 use crate::error::refuse;
 use crate::lookup::{run_script, session};
@@ -55,7 +55,7 @@ pub(super) async fn prepare(
     // The settings may have changed since the upgrade began.
     try_new_kubelet(site, image, node).await?;
     for program in ["kubeadm", "kubectl"] {
-        give(site, image, name, program, &format!("{LENT}/{program}")).await?;
+        copy_binary_to_node(site, image, name, program, &format!("{LENT}/{program}")).await?;
     }
     let arguments = upgrade_arguments(&site.plan, node);
     let minor = site.plan.kubernetes.minor.to_string();
@@ -68,7 +68,7 @@ pub(super) async fn prepare(
     // Scheduled backups use them. They also work with the etcd that is still running.
     if node.kind() == NodeKind::Host && node.has_member() {
         for tool in ["etcdctl", "etcdutl"] {
-            give(site, image, name, tool, &format!("{TOOLS_DIR}/{tool}")).await?;
+            copy_binary_to_node(site, image, name, tool, &format!("{TOOLS_DIR}/{tool}")).await?;
         }
     }
     Ok(())
@@ -82,7 +82,7 @@ pub(super) async fn try_new_kubelet(
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
     let (name, kubelet) = (&node.name, format!("{LENT}/kubelet"));
-    give(site, image, name, "kubelet", &kubelet).await?;
+    copy_binary_to_node(site, image, name, "kubelet", &kubelet).await?;
     let why = try_kubelet(site, node, &kubelet, &[]).await?;
     let rejected =
         why.map(|why| refusal_of_setting(site, node, "the node's kubelet settings", &why));

@@ -9,7 +9,7 @@ use regent_model::fan_out::on_nodes;
 use regent_model::plan::{NodePlan, Plan};
 use regent_store::image::NodeImage;
 
-use super::give;
+use super::copy_binary_to_node;
 use crate::error::refuse;
 use crate::lookup::try_script;
 use crate::operations::adopted::LENT;
@@ -103,7 +103,8 @@ pub(super) async fn prepare(
         }
         Verdict::Replace => {
             for name in PROGRAMS.iter().filter_map(|path| path.rsplit('/').next()) {
-                give(site, image, &node.name, name, &format!("{LENT}/{name}")).await?;
+                copy_binary_to_node(site, image, &node.name, name, &format!("{LENT}/{name}"))
+                    .await?;
             }
             let replace = script_file!("../../scripts/replace-containerd.sh");
             let arguments = [LENT].into_iter().chain(PROGRAMS);

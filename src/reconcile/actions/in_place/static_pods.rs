@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::merge::{self, Versions};
 use super::sandbox::{self, Container};
-use super::{cluster_images, etcd_topology, give, refusal_of_setting};
+use super::{cluster_images, copy_binary_to_node, etcd_topology, refusal_of_setting};
 use crate::ReconcileError;
 use crate::actions::control_plane::{random_secrets, restored_config};
 use crate::actions::kubeadm;
@@ -123,7 +123,7 @@ async fn render_defaults(
     let name = &node.name;
     for (when, image) in [("before", before), ("after", after)] {
         let path = format!("{LENT}/{when}/kubeadm");
-        give(site, image, name, "kubeadm", &path).await?;
+        copy_binary_to_node(site, image, name, "kubeadm", &path).await?;
     }
     let config = restored_config(site, name, &random_secrets()?)?;
     let config = kubeadm::edit_config(&config, |document| {

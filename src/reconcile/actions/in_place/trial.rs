@@ -13,7 +13,7 @@ use super::sandbox::{self, Container};
 use super::{cluster_images, load_new_images, programs, refusal_of_setting, static_pods};
 use crate::actions::addons::{self, PROXY};
 use crate::error::refuse;
-use crate::lookup::{connect_api, holds, node_file, session};
+use crate::lookup::{connect_api, node_file, script_succeeds, session};
 use crate::operations::adopted::LENT;
 use crate::operations::upgrade;
 use crate::{ReconcileError, Refusal};
@@ -108,7 +108,7 @@ async fn cleaning_up(
     trial: impl Future<Output = Result<(), ReconcileError>>,
 ) -> Result<(), ReconcileError> {
     let result = Box::pin(trial).await;
-    let _ = holds(site, &node.name, quoted(["rm", "-rf", LENT])).await;
+    let _ = script_succeeds(site, &node.name, quoted(["rm", "-rf", LENT])).await;
     result
 }
 

@@ -11,7 +11,7 @@ use regent_clients::etcd::PEER_PORT;
 use regent_infra::site::Site;
 use regent_model::plan::NodePlan;
 
-use crate::lookup::leaving;
+use crate::lookup::leaving_nodes;
 use crate::observe::state::Etcd;
 
 /// How long a stream can stay [jammed](is_jammed) before etcd closes it: the time to fill the buffer, plus the write
@@ -27,7 +27,7 @@ pub(super) async fn is_jammed(site: &Site, etcd: &Etcd, to: &NodePlan) -> bool {
         return false;
     }
     let leads = |node: &&NodePlan| etcd.is_led_by(node);
-    let leaving = leaving(site);
+    let leaving = leaving_nodes(site);
     let leader = site.plan.etcd_nodes().chain(&leaving).find(leads);
     let Some(leader) = leader.and_then(|leader| site.node(&leader.name)) else {
         return false;

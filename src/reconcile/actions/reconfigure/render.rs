@@ -51,7 +51,7 @@ pub(super) async fn all(
     let mut program = "kubeadm".to_owned();
     if session.script(prepare).run().await?.trim() != site.plan.kubernetes.tag() {
         program = format!("{STAGING}/kubeadm");
-        in_place::give(site, image, name, "kubeadm", &program).await?;
+        in_place::copy_binary_to_node(site, image, name, "kubeadm", &program).await?;
     }
     let directory = |number: usize| format!("{STAGING}/{number}");
     let mut files = Vec::new();

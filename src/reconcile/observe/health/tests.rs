@@ -31,7 +31,7 @@ fn healthy() -> (Plan, ObservedState) {
     for node in &plan.nodes {
         let guest = guest(&mut observed, node.name.as_str());
         (guest.booted, guest.now) = (Some(ago(100)), Some(NOW));
-        guest.past = guest.now;
+        guest.earlier_clock = guest.now;
         guest.servers = servers.clone();
         lease(&mut observed, node.name.as_str(), 3);
     }

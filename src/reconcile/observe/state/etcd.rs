@@ -65,7 +65,7 @@ impl Etcd {
     }
 
     /// Whether a node's member belongs to another etcd cluster, such as one bootstrapped by mistake.
-    pub fn stray(&self, node: &NodeName) -> bool {
+    pub fn is_in_another_cluster(&self, node: &NodeName) -> bool {
         let status = self.statuses.get(node);
         status.is_some_and(|status| self.quorum && status.cluster != self.cluster)
     }

@@ -25,7 +25,7 @@ use super::{AGE_HEADER, BACKUP_TIMEOUT, Backup, check};
 use crate::ReconcileError;
 use crate::actions::control_plane::{ASK, is_foreign};
 use crate::lookup::{node_file, session};
-use crate::observe::look::API_FLAG;
+use crate::observe::node::API_FLAG;
 
 /// The API server's keys that are outside `/etc/kubernetes`, within the archive. A restore does not read them.
 const OUTSIDE: &str = "outside.tar";

@@ -13,7 +13,7 @@ use regent_model::plan::{BackupPlan, NodePlan, NodeRole};
 
 use crate::ReconcileError;
 use crate::actions::control_plane::ASK;
-use crate::lookup::{holds, known, left_unchanged_error, session};
+use crate::lookup::{left_unchanged_error, planned_or_leaving, script_succeeds, session};
 use crate::observe::ObserveTimeouts;
 
 /// How much of a backup regent holds in memory at a time.
@@ -54,7 +54,11 @@ impl Stored {
 /// The backups among `offered` that a node with its `own` lacks and would keep, newest first.
 ///
 /// Each of its own stands for one other that is less than a period away. With both, `keep` would cover half the time.
-fn lacking(offered: &BTreeSet<Stored>, own: &BTreeSet<Stored>, plan: &BackupPlan) -> Vec<Stored> {
+fn backups_to_copy(
+    offered: &BTreeSet<Stored>,
+    own: &BTreeSet<Stored>,
+    plan: &BackupPlan,
+) -> Vec<Stored> {
     let mut unmatched: Vec<_> = own.difference(offered).collect();
     let mut lacking: Vec<Stored> = Vec::new();
     let offered: Vec<_> = offered.difference(own).collect();
@@ -91,9 +95,11 @@ impl<'a> History<'a> {
         let (node, timeouts) = (session(site, &of.name)?, ObserveTimeouts::of(&site.plan));
         let list = script_file!("../../scripts/list-backups.sh").with_arguments([&plan.to]);
         let list = node.script(list).deadline(ASK).run();
-        let lines = match timeouts.heard(of.address, ASK * 2, list).await {
+        let lines = match timeouts.answer_within(of.address, ASK * 2, list).await {
             Some(Ok(lines)) => lines,
-            Some(Err(error)) if timeouts.lives(of.address).await => return Err(error.into()),
+            Some(Err(error)) if timeouts.kernel_answers(of.address).await => {
+                return Err(error.into());
+            }
             _ => return Ok(None),
         };
         let parse = |line| Stored::parse(line, &site.plan.cluster);
@@ -111,7 +117,7 @@ impl<'a> History<'a> {
         from: &Node,
         offered: &BTreeSet<Stored>,
     ) -> Result<(), ReconcileError> {
-        let lacking = lacking(offered, &self.backups, self.plan);
+        let lacking = backups_to_copy(offered, &self.backups, self.plan);
         if !lacking.is_empty() {
             let (name, count, from) = (self.node.name(), lacking.len(), from.name());
             let note = format!("{name}: copying {count} of the backups on {from}");
@@ -124,7 +130,7 @@ impl<'a> History<'a> {
                 continue;
             };
             // The other node's timer may have deleted its oldest backup meanwhile.
-            if holds(self.site, from.name(), format!("[ -e {path} ]")).await? {
+            if script_succeeds(self.site, from.name(), format!("[ -e {path} ]")).await? {
                 return Err(error);
             }
         }
@@ -205,7 +211,7 @@ pub(crate) async fn share(site: &Site) {
 pub(crate) async fn hand_over(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
     let loses_disk =
         |node: &NodePlan| node.role == NodeRole::ControlPlane && !node.kind().is_host();
-    let leaving = known(site, name).ok().filter(loses_disk);
+    let leaving = planned_or_leaving(site, name).ok().filter(loses_disk);
     let Some((plan, leaving)) = site.plan.backup.as_ref().zip(leaving) else {
         return Ok(());
     };
@@ -280,7 +286,7 @@ mod tests {
             // Its timer would delete a fifth.
             (&[0, 10, 20, 30], &[43, 53], &[20, 30]),
         ] {
-            let lacking = BTreeSet::from_iter(lacking(&at(offered), &at(own), &plan));
+            let lacking = BTreeSet::from_iter(backups_to_copy(&at(offered), &at(own), &plan));
             assert_eq!(lacking, at(copied), "{offered:?} for {own:?}");
         }
     }

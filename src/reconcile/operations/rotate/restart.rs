@@ -122,7 +122,7 @@ pub(super) async fn restart_member_if_stale(
     })?;
     session.script(stop(&[ETCD])).run().await?;
     let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
-    again.map_err(|late| ReconcileError::behind(&node.name, late))?;
+    again.map_err(|late| ReconcileError::not_caught_up(&node.name, late))?;
     let client = client(site, ObserveTimeouts::of(&site.plan).etcd).await?;
     caught_up(&client, node, &before).await?;
     Ok(())

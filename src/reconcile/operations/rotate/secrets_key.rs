@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use crate::ReconcileError;
 use crate::actions::control_plane::working_control_plane_node;
-use crate::actions::encryption::{draw, keep, push};
+use crate::actions::encryption::{generate_key, keep, push};
 use crate::lookup::{api_server, connect_api, read_text};
 use crate::observe::read_etcd_prefix;
 use crate::operations::rotate::{next, written};
@@ -70,7 +70,10 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
             rewritten = api.rewrite_secrets().await?;
             check_encrypted_with(site, next[0]).await?;
         }
-        let keys: Result<Vec<_>, _> = next.into_iter().map(|key| known(&files, key)).collect();
+        let keys: Result<Vec<_>, _> = next
+            .into_iter()
+            .map(|key| find_or_generate_key(&files, key))
+            .collect();
         let keys = keys?;
         try_join_all(nodes().map(|node| keep(site, node, &keys))).await?;
         let names: Vec<_> = keys.iter().map(SecretsKey::name).collect();
@@ -107,7 +110,7 @@ pub(crate) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
     );
     let (text, old) = file(site, &any).await?;
     let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);
-    let key = draw(last.saturating_add(1))?;
+    let key = generate_key(last.saturating_add(1))?;
     let [both, alone] = encryption_with_new_key(&text, site.plan.secrets(), &key)?;
     try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
     try_join_all(nodes().map(|node| loaded(site, node))).await?;
@@ -119,10 +122,13 @@ pub(crate) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
 }
 
 /// The key with this number, generated if no node has it.
-fn known(files: &[Vec<SecretsKey>], number: u32) -> Result<SecretsKey, ReconcileError> {
+fn find_or_generate_key(
+    files: &[Vec<SecretsKey>],
+    number: u32,
+) -> Result<SecretsKey, ReconcileError> {
     let mut keys = files.iter().flatten();
     let key = keys.find(|key| key.number() == number);
-    key.map_or_else(|| draw(number), |key| Ok(key.clone()))
+    key.map_or_else(|| generate_key(number), |key| Ok(key.clone()))
 }
 
 /// The keys that a control-plane node has.

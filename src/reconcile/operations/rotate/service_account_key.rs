@@ -41,7 +41,7 @@ const GENERATE_KEY: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_c
 /// The result of a rotation of the service account key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Signed {
+pub struct SigningKeyRotation {
     /// The number of the key that signs now.
     pub key: u32,
     /// When the last token of the old key expires; none if that key is removed.
@@ -57,7 +57,7 @@ pub struct Signed {
 pub async fn rotate_service_account_key(
     site: &Site,
     token_lifetime: Option<SignedDuration>,
-) -> Result<Signed, ReconcileError> {
+) -> Result<SigningKeyRotation, ReconcileError> {
     let nodes: Vec<_> = site.plan.control_plane().collect();
     let (path, mut begun) = (site.plan.layout.pki(PRIVATE), false);
     loop {
@@ -72,7 +72,7 @@ pub async fn rotate_service_account_key(
         let next = next(&orders, "service account keys", &path)?;
         if begun && orders.iter().all(|order| order.len() == 1) {
             let (key, old_until) = (orders[0][0], None);
-            return Ok(Signed { key, old_until });
+            return Ok(SigningKeyRotation { key, old_until });
         }
         begun = true;
         let mut keys = Vec::new();
@@ -89,11 +89,11 @@ pub async fn rotate_service_account_key(
             let old_until = needed_until(site, &nodes, lifetime.saturating_add(MARGIN)).await?;
             if old_until > Timestamp::now() {
                 let (key, old_until) = (key.number, Some(old_until));
-                return Ok(Signed { key, old_until });
+                return Ok(SigningKeyRotation { key, old_until });
             }
             reissue_secret_tokens(site, key).await?;
         }
-        give(site, &nodes, &keys).await?;
+        write_keys_to_nodes(site, &nodes, &keys).await?;
         let numbers: Vec<_> = keys
             .iter()
             .map(|key| format!("key{}", key.number))
@@ -106,7 +106,11 @@ pub async fn rotate_service_account_key(
 }
 
 /// Writes these keys to every node.
-async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(), ReconcileError> {
+async fn write_keys_to_nodes(
+    site: &Site,
+    nodes: &[&NodePlan],
+    keys: &[SigningKey],
+) -> Result<(), ReconcileError> {
     let (private, public) = signing::files(keys)?;
     let files = [(PRIVATE, private), (PUBLIC, public)];
     let files = files.map(|(file, text)| {

@@ -12,7 +12,7 @@ use crate::ReconcileError;
 use crate::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::actions::endpoint::FOLLOW;
 use crate::actions::load_balancer;
-use crate::lookup::{connect_api, holds, run_script, session, silent};
+use crate::lookup::{connect_api, run_script, script_succeeds, session, silent_nodes};
 use crate::observe::observe_etcd;
 use crate::operations::backup::BACK_UP_SOON;
 
@@ -25,7 +25,7 @@ const ALSO_RESTARTED: &[&str] = &["etcd", "kube-controller-manager", "kube-sched
 /// Makes every reachable node trust the next CAs, which have already issued all certificates. Their directory stays
 /// until every node has switched. Returns the unreachable nodes.
 pub(crate) async fn trust(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
-    let without = silent(site).await?;
+    let without = silent_nodes(site).await?;
     let answer = |node: &&NodePlan| !without.contains(&node.name);
     // etcd goes first, because API servers also read etcd's CA only at startup.
     for node in leader_last(site).await.into_iter().filter(answer) {
@@ -72,7 +72,7 @@ async fn leader_last(site: &Site) -> Vec<&NodePlan> {
 /// interrupted regent had already begun to clean up.
 async fn install_next_cas(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     let (next, ca) = (next_directory(site), marker_ca(node));
-    let has = holds(site, &node.name, format!("test -s {next}/{ca}.crt")).await?;
+    let has = script_succeeds(site, &node.name, format!("test -s {next}/{ca}.crt")).await?;
     if has {
         let script = locked(&(INSTALL_NEXT.plain() + &TRUST_IN_KUBECONFIGS.plain()));
         run_script(site, &node.name, script).await?;

@@ -73,7 +73,7 @@ fn etcd_nodes_renew_their_certificates_first() {
             change(&mut observed, node, |guest| {
                 let end = now + SignedDuration::from_hours(24 * days);
                 guest.certificates = vec![("CN=kube-apiserver-etcd-client".to_owned(), end)];
-                guest.past = Some(now);
+                guest.earlier_clock = Some(now);
             });
         }
         if days == 0 {

@@ -162,7 +162,7 @@ impl ReconcileTarget for CachedRun<'_> {
         let result = self.model.act(action).await;
         let mut run = self.run.borrow_mut();
         match result {
-            Ok(_) => run.after(action),
+            Ok(_) => run.record_success(action),
             Err(_) => run.given_up.extend(action.node().cloned()),
         }
         result

@@ -142,7 +142,7 @@ impl Model {
             archives: archives.map(|archive| archive.sha256.clone()).collect(),
             images: images.cloned().collect(),
             balancing: machine.balancing.map(|ca| ca.to_string()),
-            past: Some(NOW),
+            earlier_clock: Some(NOW),
             certificates: match (machine.ended, machine.ending) {
                 (true, _) => vec![("CN=ended".to_owned(), NOW)],
                 (false, true) => {

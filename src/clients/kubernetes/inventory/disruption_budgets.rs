@@ -22,12 +22,12 @@ pub struct BlockedDrain {
     pub budget: String,
     /// A pod that it protects, as `namespace/name`.
     pub pod: String,
-    pub outlook: Outlook,
+    pub outlook: EvictionObstacle,
 }
 
 /// Why a budget blocks, and so whether waiting can help.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outlook {
+pub enum EvictionObstacle {
     /// It requires every replica.
     NoSpareReplica,
     /// Another budget selects the same pod. The API server refuses to evict such a pod.
@@ -40,7 +40,7 @@ pub enum Outlook {
     Recovering,
 }
 
-impl Outlook {
+impl EvictionObstacle {
     /// Why the budget blocks, and the fix.
     pub fn explain(&self) -> (String, &'static str) {
         match self {
@@ -104,7 +104,11 @@ impl Inventory {
                 };
                 let name = qualified(&budget.metadata);
                 if let Some(other) = budgets.next() {
-                    block(name, pod, Outlook::Overlaps(qualified(&other.metadata)));
+                    block(
+                        name,
+                        pod,
+                        EvictionObstacle::Overlaps(qualified(&other.metadata)),
+                    );
                 } else if !may_go_unready(budget, pod) {
                     let (_, pods) = protected.entry(name).or_insert((*budget, Vec::new()));
                     pods.push(pod);
@@ -127,18 +131,18 @@ impl Inventory {
         pods: &[&Pod],
         node: &str,
         now: Timestamp,
-    ) -> Option<Outlook> {
+    ) -> Option<EvictionObstacle> {
         let Some(status) = current_status(budget) else {
-            return Some(Outlook::Recovering);
+            return Some(EvictionObstacle::Recovering);
         };
         let count = |number: i32| usize::try_from(number).unwrap_or_default();
         let spare = count(status.expected_pods.saturating_sub(status.desired_healthy));
         if spare == 0 {
-            return Some(Outlook::NoSpareReplica);
+            return Some(EvictionObstacle::NoSpareReplica);
         }
         // Pods leave in turn, each after the replacement of an earlier one is Ready.
         if pods.len() > spare && !pods.iter().any(|pod| self.fits_elsewhere(pod, node)) {
-            return Some(Outlook::NoOtherNode);
+            return Some(EvictionObstacle::NoOtherNode);
         }
         if status.disruptions_allowed > 0 {
             return None;
@@ -148,8 +152,8 @@ impl Inventory {
             .filter(|pod| protects(budget, pod) && !is_ready(pod))
             .peekable();
         match unready.peek().is_none() || unready.any(|pod| is_starting(pod, now)) {
-            true => Some(Outlook::Recovering),
-            false => Some(Outlook::ReplicasUnhealthy),
+            true => Some(EvictionObstacle::Recovering),
+            false => Some(EvictionObstacle::ReplicasUnhealthy),
         }
     }
 
@@ -228,7 +232,7 @@ mod tests {
         })
     }
 
-    fn outlooks(objects: &[Value]) -> Vec<Outlook> {
+    fn outlooks(objects: &[Value]) -> Vec<EvictionObstacle> {
         let now = "2026-01-01T12:00:00Z".parse().unwrap();
         let blocked = inventory(objects).blocked_drains(["w1"].into_iter(), now);
         blocked.into_iter().map(|(_, it)| it.outlook).collect()
@@ -258,9 +262,9 @@ mod tests {
         stale["metadata"]["generation"] = json!(2);
         let mut elsewhere = single.clone();
         elsewhere["metadata"]["namespace"] = json!("other");
-        let overlaps = Outlook::Overlaps("shop/all".to_owned());
+        let overlaps = EvictionObstacle::Overlaps("shop/all".to_owned());
         let cases: [(&[&Value], _); 12] = [
-            (&[&here, &single], Some(Outlook::NoSpareReplica)),
+            (&[&here, &single], Some(EvictionObstacle::NoSpareReplica)),
             (&[&there, &single], None),
             (&[&here, &elsewhere], None),
             (&[&pod("a", "w1", "DaemonSet"), &single], None),
@@ -268,17 +272,17 @@ mod tests {
             (&[&here, &db("b", "w1"), &spare], None),
             (
                 &[&pinned("a"), &pinned("b"), &spare],
-                Some(Outlook::NoOtherNode),
+                Some(EvictionObstacle::NoOtherNode),
             ),
             (&[&here, &spare, &budget("all", [2, 1, 2])], Some(overlaps)),
-            (&[&here, &there, &stale], Some(Outlook::Recovering)),
+            (&[&here, &there, &stale], Some(EvictionObstacle::Recovering)),
             (
                 &[&here, &unready_since(there.clone(), "11:59"), &short],
-                Some(Outlook::Recovering),
+                Some(EvictionObstacle::Recovering),
             ),
             (
                 &[&here, &unready_since(there.clone(), "11:00"), &short],
-                Some(Outlook::ReplicasUnhealthy),
+                Some(EvictionObstacle::ReplicasUnhealthy),
             ),
             (
                 &[&unready_since(here.clone(), "11:00"), &there, &short],

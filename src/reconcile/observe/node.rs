@@ -115,7 +115,7 @@ pub(crate) enum ObserveError {
 }
 
 /// Observes a node.
-pub(crate) async fn at(
+pub(crate) async fn observe_node(
     session: &Node,
     node: &NodePlan,
     plan: &Plan,
@@ -126,12 +126,16 @@ pub(crate) async fn at(
         .deadline(timeouts.node)
         .run();
     let answer = match node.kind().is_on_server() {
-        false => timeouts.heard(node.address, timeouts.node, running).await,
+        false => {
+            timeouts
+                .answer_within(node.address, timeouts.node, running)
+                .await
+        }
         // A server's firewall may drop the probe of its kernel, so only the script's answer counts.
         true => node_time::timeout(timeouts.node, running).await.ok(),
     };
     match answer {
-        Some(Ok(text)) => Ok(read(&text, node, Timestamp::now())),
+        Some(Ok(text)) => Ok(parse_observation(&text, node, Timestamp::now())),
         // The script and its partial output would not help a user.
         Some(Err(NodeError::Command(error))) => Err(ObserveError::Script(error.failure)),
         Some(Err(error)) => Err(ObserveError::Node(error)),
@@ -142,7 +146,7 @@ pub(crate) async fn at(
 /// etcd's static pod.
 const POD: &str = "manifests/etcd.yaml";
 
-fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
+fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
     let (values, pem) = text.split_once("--- certificates\n").unwrap_or((text, ""));
     let of_key = |key: &'static str| {
         let lines = values.lines();
@@ -228,7 +232,7 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
         servers: servers(&all("servers").collect::<Vec<_>>().join("\n")),
         booted: now.and_then(|now| booted(now, value("uptime")?, value("init")?)),
         now,
-        past: now.map(|now| now.min(clock)),
+        earlier_clock: now.map(|now| now.min(clock)),
         backups: Backups {
             newest: backup
                 .filter(|name| !name.is_empty() && !name.contains('?'))

@@ -29,7 +29,9 @@ fn a_member_that_would_bootstrap_is_incomplete() {
     let files: String = files.iter().map(|file| format!("file={file}\n")).collect();
     let stage = |pod: &str| {
         let text = format!("{files}{pod}data=yes\nunits=inactive active active\n");
-        read(&text, &node("m1"), CLOCK).kubeadm.stage(&node("m1"))
+        parse_observation(&text, &node("m1"), CLOCK)
+            .kubeadm
+            .stage(&node("m1"))
     };
     assert_eq!(stage(""), Stage::Partial);
     let line = format!("manifests/etcd.yaml:{EXISTING}\n");
@@ -38,7 +40,7 @@ fn a_member_that_would_bootstrap_is_incomplete() {
 
 #[test]
 fn backups_are_told_apart_from_none() {
-    let read = |line: &str| read(line, &node("m1"), CLOCK).backups;
+    let read = |line: &str| parse_observation(line, &node("m1"), CLOCK).backups;
     assert_eq!(
         read("units=inactive active active inactive\nbackup=demo-e3b0c442-????????T??????Z.age"),
         Backups::default()
@@ -54,9 +56,12 @@ fn backups_are_told_apart_from_none() {
 
 #[test]
 fn the_output_is_parsed_key_by_key() {
-    assert_eq!(read("", &node("w1"), CLOCK), NodeObservation::default());
+    assert_eq!(
+        parse_observation("", &node("w1"), CLOCK),
+        NodeObservation::default()
+    );
     let (ca, other) = (Authority::new().pem(), Authority::new().pem());
-    let guest = read(
+    let guest = parse_observation(
         &format!(
             "configured=abc\nuptime=1000.50 1800.1\ninit=1 (a (b) c) S 0 1 1 0 -1 4194560 1 1 1 1 1 1 1 1 20 0 1 0 90000 1 1\n\
          now=1764153600.250000000\nfile=kubelet.conf\nfile=pki/ca.key\ndata=yes\ntask=0a1\ntask=2b3\n\
@@ -75,7 +80,7 @@ fn the_output_is_parsed_key_by_key() {
     assert_eq!(guest.ca, certificate::fingerprint(ca.as_bytes()));
     assert!(guest.ca.is_some());
     // Another CA is not mistaken for the cluster's.
-    let without = read(
+    let without = parse_observation(
         &format!("--- certificates\nca.crt\nfront-proxy-ca.crt\n{other}"),
         &node("m1"),
         CLOCK,
@@ -106,16 +111,16 @@ fn the_output_is_parsed_key_by_key() {
     assert_eq!(guest.kubeadm.stage(&node("w1")), Stage::Partial);
     assert_eq!(guest.kubeadm.stage(&node("m1")), Stage::Partial);
     // regent's clock is behind the node's.
-    assert_eq!(guest.past, Some(CLOCK));
+    assert_eq!(guest.earlier_clock, Some(CLOCK));
     // PID 1 started 900 s after the kernel, which booted 1000.5 s ago.
     let age = guest.now.unwrap().duration_since(guest.booted.unwrap());
     assert_eq!(age.as_millis(), 100_500);
     assert!(
-        read("units=activating inactive active \n", &node("w1"), CLOCK)
+        parse_observation("units=activating inactive active \n", &node("w1"), CLOCK)
             .kubeadm
             .busy
     );
-    assert!(!read("units=inactive active failed \n", &node("w1"), CLOCK).kubelet);
+    assert!(!parse_observation("units=inactive active failed \n", &node("w1"), CLOCK).kubelet);
 }
 
 /// The fingerprint shows that the files were written. Their hashes show that they are unchanged.
@@ -136,7 +141,7 @@ fn a_node_is_configured_while_its_files_are_as_planned() {
     let mark = fingerprint::of_node(&before);
     let whole = format!("configured={mark}\n{hash}  /etc/hosts\n");
     // The result does not depend on the plan that is wanted now.
-    let guest = read(&whole, &wanted, CLOCK);
+    let guest = parse_observation(&whole, &wanted, CLOCK);
     assert!(guest.has_files_of(&before) && !guest.has_files_of(&wanted));
     let other = Sha256::of(b"by hand");
     for text in [
@@ -144,7 +149,10 @@ fn a_node_is_configured_while_its_files_are_as_planned() {
         format!("configured={mark}\n"),
         format!("{hash}  /etc/hosts\n"),
     ] {
-        assert!(!read(&text, &before, CLOCK).has_files_of(&before), "{text}");
+        assert!(
+            !parse_observation(&text, &before, CLOCK).has_files_of(&before),
+            "{text}"
+        );
     }
 }
 
@@ -152,7 +160,7 @@ fn a_node_is_configured_while_its_files_are_as_planned() {
 fn a_balancer_reports_its_servers() {
     let ca = Authority::new().pem();
     let line = ca.replace('\n', ",");
-    let guest = read(
+    let guest = parse_observation(
         &format!(
             "endpoint=yes\nbalancing={line}\nservers=# pxname,svname,status,check_status\n\
              servers=masters,m1,UP,L7OK\n"
@@ -170,6 +178,6 @@ fn a_balancer_reports_its_servers() {
 #[test]
 fn a_workers_copy_of_admin_conf_is_ignored() {
     let output = "admin.conf:    server: https://198.18.0.21:6443\nkubelet.conf:  server: https://198.18.0.10:6443\n";
-    let named = read(output, &node("w1"), CLOCK).kubeconfigs;
+    let named = parse_observation(output, &node("w1"), CLOCK).kubeconfigs;
     assert_eq!(Vec::from_iter(named.keys()), ["kubelet.conf"]);
 }
