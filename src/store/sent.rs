@@ -6,14 +6,12 @@ use std::process::{Command, Stdio};
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-/// Returns a `tar` command that writes a path to standard output in 64 KiB blocks, the size of a pipe buffer. The last
-/// entry is the directory `.whole`, by which the receiver detects a truncated archive.
+/// Returns a `tar` command that writes a path to standard output in 64 KiB blocks, the size of a pipe buffer.
 fn archive(path: &Utf8Path) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["-b", "128", "--numeric-owner", "-cf", "-"])
         .args(["--xattrs", "--xattrs-include=*"])
-        .args(["--transform=flags=r;s,^proc$,.whole,", "-C", path.as_str()])
-        .args([".", "--no-recursion", "-C", "/", "proc"]);
+        .args(["-C", path.as_str(), "."]);
     tar
 }
 

@@ -78,6 +78,7 @@ read_part() {
 # Unpacks the part $1 into the directory $2. The store's files may belong to any user.
 unpack_part() {
 	mkdir -p "$2"
+	# What release 0.2 has packed into the store ends with the directory `.whole`.
 	read_part "$1" tar -C "$2" -b 128 --no-same-owner --no-same-permissions --no-overwrite-dir --exclude .whole -xf -
 }
 
