@@ -76,7 +76,7 @@ impl HostProxy {
         builder
             .https(self.https.as_str())
             .no(self.no.as_str())
-            .build()
+            .build_lossy()
     }
 }
 
@@ -86,7 +86,7 @@ fn path(paths: &LabPaths) -> Utf8PathBuf {
 
 /// Whether a URL names a proxy that speaks HTTP without TLS.
 fn is_plain_http(url: &str) -> bool {
-    let matcher = Matcher::builder().http(url).build();
+    let matcher = Matcher::builder().http(url).build_lossy();
     let proxy = matcher.intercept(&Uri::from_static("http://example.test/"));
     // With a second `@` or a `/` in the password, a part of it would be taken for the host.
     let is_ambiguous = |proxy: &Uri| {
