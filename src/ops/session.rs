@@ -137,23 +137,21 @@ impl Session<'_> {
 
     /// What the file's cluster keeps where the file omits a key. An existing twin keeps its own timers.
     fn existing(&self) -> Existing {
-        let mut existing = self.existing_cluster();
-        let head = self.twin.then(|| self.head().ok()).flatten();
-        let twin = head.and_then(|head| self.readable_record(&head.name.twin()));
-        if let Some(plan) = twin.as_ref().and_then(Record::running) {
+        let Ok(Head { name, .. }) = self.head() else {
+            return Existing::default();
+        };
+        let mut existing = self.existing_cluster(&name);
+        let twin = self.twin.then(|| self.readable_record(&name.twin()));
+        if let Some(plan) = twin.flatten().as_ref().and_then(Record::running) {
             (existing.tuning, existing.pod_failover) = (Some(plan.tuning), Some(plan.pod_failover));
         }
         existing
     }
 
     /// What the cluster itself keeps, whether or not the command works on its twin.
-    pub(super) fn existing_cluster(&self) -> Existing {
-        let record = self.head().ok().and_then(|Head { name, .. }| {
-            let paths = self
-                .lab_of_caller(&name)
-                .unwrap_or_else(|| self.paths(&name));
-            Record::read(&paths).ok()?
-        });
+    pub(super) fn existing_cluster(&self, name: &ClusterName) -> Existing {
+        let paths = self.lab_of_caller(name).unwrap_or_else(|| self.paths(name));
+        let record = Record::read(&paths).ok().flatten();
         record.as_ref().map(Record::existing).unwrap_or_default()
     }
 

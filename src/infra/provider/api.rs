@@ -215,7 +215,7 @@ pub struct DomainChange {
 
 impl DomainChange {
     /// Broadcasts a change of a node.
-    pub fn broadcast_change(
+    pub fn broadcast(
         listeners: &broadcast::Sender<Self>,
         node: &NodeName,
         change: &'static str,

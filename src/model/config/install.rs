@@ -39,15 +39,19 @@ impl ClusterSpec {
         }
     }
 
-    /// Returns the servers that are not adopted.
+    /// Returns the servers that are not adopted, each with the key that lists it.
+    fn listed_machines(&self) -> impl Iterator<Item = (&'static str, &MachineSpec)> {
+        let lists = [
+            ("loadBalancer.machines", &self.load_balancer.machines),
+            ("controlPlane.machines", &self.control_plane.machines),
+            ("workers.machines", &self.workers.machines),
+        ];
+        let lists = lists.into_iter();
+        lists.flat_map(|(key, machines)| machines.iter().map(move |machine| (key, machine)))
+    }
+
     fn own_machines(&self) -> impl Iterator<Item = &MachineSpec> {
-        [
-            &self.load_balancer.machines,
-            &self.control_plane.machines,
-            &self.workers.machines,
-        ]
-        .into_iter()
-        .flatten()
+        self.listed_machines().map(|(_, machine)| machine)
     }
 
     /// Returns the servers whose host nodes get their names from the record or from the server.
@@ -85,26 +89,20 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let (control_plane, workers) = (&spec.control_plane, &spec.workers);
     let adopted = control_plane.adopted.keys().chain(workers.adopted.keys());
     let mut names: BTreeSet<_> = adopted.collect();
-    for (list, machines) in [
-        ("loadBalancer.machines", &spec.load_balancer.machines),
-        ("controlPlane.machines", &control_plane.machines),
-        ("workers.machines", &workers.machines),
-    ] {
-        for machine in machines {
-            let (Some(name), address) = (&machine.name, machine.address) else {
-                continue;
-            };
-            if spec.install_of(machine).is_container() && !at.is_wrong("install") {
-                let problem = format!("{address} has a `name`, but only host nodes can be named");
-                refuse(
-                    list,
-                    problem,
-                    "remove the name, or convert the node with `install: host` in its entry",
-                );
-            } else if !names.insert(name) {
-                let problem = format!("two nodes have the name {name}");
-                refuse(list, problem, &format!("give {address} another name"));
-            }
+    for (list, machine) in spec.listed_machines() {
+        let (Some(name), address) = (&machine.name, machine.address) else {
+            continue;
+        };
+        if spec.install_of(machine).is_container() && !at.is_wrong("install") {
+            let problem = format!("{address} has a `name`, but only host nodes can be named");
+            refuse(
+                list,
+                problem,
+                "remove the name, or convert the node with `install: host` in its entry",
+            );
+        } else if !names.insert(name) {
+            let problem = format!("two nodes have the name {name}");
+            refuse(list, problem, &format!("give {address} another name"));
         }
     }
     marks

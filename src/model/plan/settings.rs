@@ -78,6 +78,7 @@ impl Plan {
         let has_volumes = node.role == NodeRole::ControlPlane && !volumes.is_empty();
         let inputs = inputs.chain(has_volumes.then(|| json!(volumes)));
         // A file may replace one of a server's own, so a host node gets it in its turn, with a way back.
+        // Recorded fingerprints depend on this condition, so it must not follow a node's other capabilities.
         let files: Vec<_> = self.custom.files_of(node).collect();
         let has_files = (node.in_place || node.kind().is_host()) && !files.is_empty();
         let inputs = inputs.chain(has_files.then(|| json!(files)));

@@ -83,7 +83,7 @@ impl Memory {
         drop(nodes);
         (self.listener)(node, if runs { Fate::Started } else { Fate::Ended });
         let change = if runs { "started" } else { "stopped" };
-        DomainChange::broadcast_change(&self.changes, node, change, state);
+        DomainChange::broadcast(&self.changes, node, change, state);
         true
     }
 }

@@ -49,7 +49,7 @@ impl Preview {
             run,
             ..planner::before_up(wanted)
         };
-        let mut preview = Self::from(wanted, None, &observed);
+        let mut preview = forecast::of(wanted, None, &[], &observed);
         // A backup brings the files that flags name.
         if !observed.run.backup {
             preview
@@ -79,12 +79,6 @@ impl Preview {
         let nodes = wanted.nodes.iter();
         let starts = nodes.map(|node| Action::Start(node.name.clone())).collect();
         Self::new(vec![starts], Vec::new())
-    }
-
-    /// The preview without an unfinished change of settings on record.
-    fn from(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Self {
-        let pending = recorded.map(|now| reconfiguration::between(now, wanted));
-        forecast::of(wanted, recorded, &pending.unwrap_or_default(), observed)
     }
 }
 
@@ -210,6 +204,7 @@ fn words<S: Serializer>(refusals: &[Refusal], serializer: S) -> Result<S::Ok, S:
 #[cfg(test)]
 mod tests {
     use regent_clients::kubernetes::KubeadmSettings;
+    use regent_infra::lab::fixture;
     use regent_model::config::{Memory, SecretsCipher, UpgradeStrategy};
     use regent_model::fixture::planned;
 
@@ -220,6 +215,11 @@ mod tests {
 
     fn plan(workers: u8) -> Plan {
         planned(|spec| spec.workers.count = workers)
+    }
+
+    fn foreseen(now: &Plan, wanted: &Plan, observed: &ObservedState) -> Preview {
+        let pending = reconfiguration::pending(&fixture::recorded(Some(now), None), wanted);
+        forecast::of(wanted, Some(now), &pending, observed)
     }
 
     /// Asserts that the texts first occur in this order.
@@ -235,12 +235,12 @@ mod tests {
     fn a_preview_is_what_is_still_to_do() {
         let (two, three) = (plan(2), plan(3));
         let observed = after_up(&two);
-        let nothing = Preview::from(&two, Some(&two), &observed);
+        let nothing = foreseen(&two, &two, &observed);
         assert_eq!(
             nothing.to_string(),
             "the cluster matches cluster.yaml; nothing to do\n"
         );
-        let text = Preview::from(&three, Some(&two), &observed).to_string();
+        let text = foreseen(&two, &three, &observed).to_string();
         assert!(text.starts_with("  1  w3: start\n"), "{text}");
         assert!(text.contains("w3: kubeadm join, as worker"), "{text}");
         assert!(!text.contains("m1: kubeadm"), "{text}");
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn a_preview_goes_to_the_end_however_many_leave() {
         let (large, small) = (plan(25), plan(2));
-        let text = Preview::from(&small, Some(&large), &after_up(&large)).to_string();
+        let text = foreseen(&large, &small, &after_up(&large)).to_string();
         assert!(text.contains(" w3: delete the Node"), "{text}");
     }
 
@@ -258,7 +258,7 @@ mod tests {
     fn resized_node_is_recreated() {
         let wanted = planned(|spec| spec.workers.memory = Memory::gib(3));
         let now = plan(2);
-        let text = Preview::from(&wanted, Some(&now), &after_up(&now)).to_string();
+        let text = foreseen(&now, &wanted, &after_up(&now)).to_string();
         let order = [
             "w1: cordon",
             "w1: remove",
@@ -300,7 +300,7 @@ mod tests {
             spec.kubeadm.extra_args.scheduler = [("v".into(), "4".into())].into();
             spec.encryption.secrets = SecretsCipher::Secretbox;
         });
-        let preview = Preview::from(&wanted, Some(&now), &running(&now));
+        let preview = foreseen(&now, &wanted, &running(&now));
         assert_eq!(preview.refusals, []);
         let expected = ["configuration", "reconfigure m1", "configuration"];
         assert_eq!(lines(&preview), expected);
@@ -313,7 +313,7 @@ mod tests {
         for status in observed.etcd.statuses.values_mut() {
             (status.errors, status.size) = (vec!["alarm:NOSPACE".to_owned()], 3 << 30);
         }
-        let preview = |wanted: &Plan| Preview::from(wanted, Some(&now), &observed);
+        let preview = |wanted: &Plan| foreseen(&now, wanted, &observed);
         let expected = [
             "reconfigure etcd m1",
             "reconfigure etcd m2",
@@ -352,7 +352,7 @@ mod tests {
         let plan =
             |cpus| planned(|spec| (spec.control_plane.count, spec.control_plane.cpus) = (1, cpus));
         let (now, wanted) = (plan(2), plan(4));
-        let text = Preview::from(&wanted, Some(&now), &after_up(&now)).to_string();
+        let text = foreseen(&now, &wanted, &after_up(&now)).to_string();
         assert!(text.starts_with("  !  m1: "), "{text}");
         assert!(text.contains("the only copy"), "{text}");
     }
@@ -364,7 +364,7 @@ mod tests {
         api.told = Some(KubeadmSettings::of(now).unwrap());
         let proxy = format!("registry.k8s.io/kube-proxy:v{}", now.kubernetes);
         api.addons = [("kube-proxy".to_owned(), proxy)].into();
-        Preview::from(wanted, Some(now), &observed).to_string()
+        foreseen(now, wanted, &observed).to_string()
     }
 
     #[test]

@@ -52,17 +52,7 @@ fn outdated_settings(
     changes.then(|| now.component_settings(&recorded))
 }
 
-/// The nodes whose settings differ between two plans, in the wanted plan's order.
-pub(crate) fn between<'a>(now: &Plan, wanted: &'a Plan) -> Vec<Pending<'a>> {
-    let now = now.indexed();
-    let pending = wanted.nodes.iter().filter_map(|node| {
-        let possible = vec![outdated_settings(&now, wanted, node)?];
-        Some(Pending { node, possible })
-    });
-    pending.collect()
-}
-
-/// Like [`between`], from the recorded plan and with what an unfinished change has left.
+/// The nodes whose settings differ from the recorded ones or that an unfinished change has left, in the wanted plan's order.
 pub(crate) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<Pending<'a>> {
     let Some(now) = &record.plan.as_ref().map(Plan::indexed) else {
         return Vec::new();

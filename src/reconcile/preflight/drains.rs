@@ -47,14 +47,14 @@ fn disruption_budget_obstacle(
     blocked: &BlockedDrain,
     in_flux: bool,
 ) -> Option<Obstacle> {
-    let wait = match &blocked.outlook {
+    let wait = match &blocked.obstacle {
         EvictionObstacle::NoSpareReplica | EvictionObstacle::Overlaps(_) => None,
         _ if in_flux => return None,
         EvictionObstacle::NoOtherNode => None,
         EvictionObstacle::ReplicasUnhealthy => Some(std::time::Duration::ZERO),
         EvictionObstacle::Recovering => Some(STALL),
     };
-    let (why, fix) = blocked.outlook.explain();
+    let (why, fix) = blocked.obstacle.explain();
     let BlockedDrain { budget, pod, .. } = blocked;
     let obstacle = Obstacle::new(
         Concern::Skippable(SkippableCheck::Budgets),

@@ -77,7 +77,7 @@ fn describe(risk: &Risk) -> ClusterFinding {
         RiskKind::OneNode { ready, wanted } => one_node(risk, *ready, *wanted, services),
         RiskKind::Webhook { backends } => webhook(risk, *backends, services),
         RiskKind::Volumes { claims, spread } => volumes(risk, claims, *spread, services),
-        RiskKind::BlockedDrain { pod, outlook } => blocked_drain(risk, pod, outlook, services),
+        RiskKind::BlockedDrain { pod, obstacle } => blocked_drain(risk, pod, obstacle, services),
     };
     let state = doubtful(printable(&text.what, MAX_TEXT), text.fix);
     ClusterFinding {
@@ -174,13 +174,13 @@ fn volumes(risk: &Risk, claims: &[String], spread: bool, services: Option<String
 fn blocked_drain(
     risk: &Risk,
     pod: &str,
-    outlook: &EvictionObstacle,
+    obstacle: &EvictionObstacle,
     services: Option<String>,
 ) -> Text {
-    let (why, fix) = outlook.explain();
+    let (why, fix) = obstacle.explain();
     let Risk { object, node, .. } = risk;
     let services = services.unwrap_or_else(|| "no Service".to_owned());
-    let warning = match outlook {
+    let warning = match obstacle {
         EvictionObstacle::NoOtherNode => "; the command below really evicts pods",
         _ => "",
     };
@@ -196,7 +196,7 @@ fn blocked_drain(
 
 /// The command that shows a risk: a power cut of the pods' node, or a drain of the budget's pods.
 fn command(risk: &Risk) -> String {
-    let RiskKind::BlockedDrain { outlook, .. } = &risk.kind else {
+    let RiskKind::BlockedDrain { obstacle, .. } = &risk.kind else {
         let target = format!("pod:{}/{}", risk.namespace, risk.selector);
         return quoted(["regent", "verify", "--target", &target]);
     };
@@ -206,7 +206,7 @@ fn command(risk: &Risk) -> String {
         kubectl("drain"),
         quoted([format!("--pod-selector={}", risk.selector)])
     );
-    let script = match outlook {
+    let script = match obstacle {
         // This budget allows the first evictions, so a dry run would succeed. `--force` would delete pods for good.
         EvictionObstacle::NoOtherNode => {
             format!("{drain}; status=$?; {}; exit $status", kubectl("uncordon"))
@@ -234,9 +234,9 @@ mod tests {
         }
     }
 
-    fn drain(outlook: EvictionObstacle) -> RiskKind {
+    fn drain(obstacle: EvictionObstacle) -> RiskKind {
         let pod = "shop/web-1".to_owned();
-        RiskKind::BlockedDrain { pod, outlook }
+        RiskKind::BlockedDrain { pod, obstacle }
     }
 
     #[test]
@@ -265,11 +265,11 @@ mod tests {
 
     #[test]
     fn a_real_drain_is_announced_and_spares_pods_without_a_controller() {
-        for (outlook, is_real) in [
+        for (obstacle, is_real) in [
             (EvictionObstacle::NoOtherNode, true),
             (EvictionObstacle::NoSpareReplica, false),
         ] {
-            let json = serde_json::to_value(describe(&risk(drain(outlook)))).unwrap();
+            let json = serde_json::to_value(describe(&risk(drain(obstacle)))).unwrap();
             let has = |key: &str, text: &str| json[key].as_str().unwrap().contains(text);
             assert_eq!(has("what", "really evicts"), is_real, "{json}");
             assert_eq!(has("command", "--force"), !is_real, "{json}");

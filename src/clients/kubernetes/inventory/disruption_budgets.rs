@@ -22,7 +22,7 @@ pub struct BlockedDrain {
     pub budget: String,
     /// A pod that it protects, as `namespace/name`.
     pub pod: String,
-    pub outlook: EvictionObstacle,
+    pub obstacle: EvictionObstacle,
 }
 
 /// Why a budget blocks, and so whether waiting can help.
@@ -86,12 +86,12 @@ impl Inventory {
         let mut blocked = Vec::new();
         for node in nodes {
             let mut protected = BTreeMap::<String, (_, Vec<&Pod>)>::new();
-            let mut block = |budget: String, pod: &Pod, outlook| {
+            let mut block = |budget: String, pod: &Pod, obstacle| {
                 let pod = qualified(&pod.metadata);
                 let drain = BlockedDrain {
                     budget,
                     pod,
-                    outlook,
+                    obstacle,
                 };
                 blocked.push((node, drain));
             };
@@ -115,9 +115,9 @@ impl Inventory {
                 }
             }
             for (name, (budget, pods)) in protected {
-                let outlook = self.eviction_obstacle(budget, &pods, node, now);
-                if let Some((outlook, pod)) = outlook.zip(pods.first()) {
-                    block(name, pod, outlook);
+                let obstacle = self.eviction_obstacle(budget, &pods, node, now);
+                if let Some((obstacle, pod)) = obstacle.zip(pods.first()) {
+                    block(name, pod, obstacle);
                 }
             }
         }
@@ -232,10 +232,10 @@ mod tests {
         })
     }
 
-    fn outlooks(objects: &[Value]) -> Vec<EvictionObstacle> {
+    fn obstacles(objects: &[Value]) -> Vec<EvictionObstacle> {
         let now = "2026-01-01T12:00:00Z".parse().unwrap();
         let blocked = inventory(objects).blocked_drains(["w1"].into_iter(), now);
-        blocked.into_iter().map(|(_, it)| it.outlook).collect()
+        blocked.into_iter().map(|(_, it)| it.obstacle).collect()
     }
 
     fn db(name: &str, node: &str) -> Value {
@@ -291,7 +291,7 @@ mod tests {
         ];
         for (number, (objects, expected)) in cases.into_iter().enumerate() {
             let objects: Vec<Value> = objects.iter().copied().cloned().collect();
-            assert_eq!(outlooks(&objects), expected.as_slice(), "case {number}");
+            assert_eq!(obstacles(&objects), expected.as_slice(), "case {number}");
         }
     }
 }

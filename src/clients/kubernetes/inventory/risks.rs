@@ -44,7 +44,7 @@ pub enum RiskKind {
     /// A PodDisruptionBudget refuses to let this pod leave.
     BlockedDrain {
         pod: String,
-        outlook: EvictionObstacle,
+        obstacle: EvictionObstacle,
     },
 }
 
@@ -158,7 +158,7 @@ impl Inventory {
         let nodes: BTreeSet<_> = nodes.filter_map(|it| it.metadata.name.as_deref()).collect();
         let mut risks = BTreeMap::new();
         for (node, blocked) in self.blocked_drains(nodes.into_iter(), now) {
-            if blocked.outlook == EvictionObstacle::Recovering
+            if blocked.obstacle == EvictionObstacle::Recovering
                 || risks.contains_key(&blocked.budget)
             {
                 continue;
@@ -173,7 +173,7 @@ impl Inventory {
                 selector: selector.unwrap_or_default(),
                 kind: RiskKind::BlockedDrain {
                     pod: blocked.pod,
-                    outlook: blocked.outlook,
+                    obstacle: blocked.obstacle,
                 },
             };
             risks.insert(blocked.budget, risk);

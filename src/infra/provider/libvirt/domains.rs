@@ -65,12 +65,7 @@ impl Inner {
         match frozen.map_err(ProviderError::io(node, "suspending", domain))? {
             false => self.libvirt.suspend(domain),
             true => {
-                DomainChange::broadcast_change(
-                    &self.changes,
-                    node,
-                    "suspended",
-                    DomainState::Paused,
-                );
+                DomainChange::broadcast(&self.changes, node, "suspended", DomainState::Paused);
                 Ok(())
             }
         }
@@ -84,7 +79,7 @@ impl Inner {
         let holder = self.place.holder.map(|holder| holder.0);
         let thawed = cgroup::of_container(domain, holder).and_then(|groups| cgroup::thaw(&groups));
         thawed.map_err(ProviderError::io(node, "resuming", domain))?;
-        DomainChange::broadcast_change(&self.changes, node, "resumed", DomainState::Running);
+        DomainChange::broadcast(&self.changes, node, "resumed", DomainState::Running);
         Ok(())
     }
 

@@ -148,7 +148,7 @@ impl Provider for Hypervisor {
                 let (sender, cluster) = (inner.changes.clone(), inner.plan.cluster.clone());
                 inner.libvirt.listen(Box::new(move |domain, change, state| {
                     if let Some(node) = node_of(&cluster, domain) {
-                        DomainChange::broadcast_change(&sender, &node, change, state);
+                        DomainChange::broadcast(&sender, &node, change, state);
                     }
                 }))
             })

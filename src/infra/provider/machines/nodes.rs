@@ -97,7 +97,7 @@ impl Inner {
         change: &'static str,
         state: DomainState,
     ) {
-        DomainChange::broadcast_change(&self.changes, node, change, state);
+        DomainChange::broadcast(&self.changes, node, change, state);
     }
 
     /// The state of this lab's node on a server. Another cluster's node is an error.

@@ -62,7 +62,7 @@ pub(super) fn plan_all(
 /// Plans the twin of `cluster.yaml` with these overrides.
 fn plan(session: &Session, machine: &Machine, overrides: &Overrides) -> Result<Plan, CommandError> {
     let auto = |cluster: &_| session.auto_driver(cluster);
-    let existing = session.existing_cluster();
+    let existing = session.existing_cluster(&session.head()?.name);
     let mut file = ClusterFile::overridden(&session.file, machine, auto, overrides, &existing)?;
     session.choose_patch(&mut file)?;
     session.name_servers(&mut file, Default::default())?;
