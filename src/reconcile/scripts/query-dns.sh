@@ -11,9 +11,10 @@ for label in $(printf %s "$3" | tr -cs 'A-Za-z0-9-' ' '); do
 done
 query=$query'\000\000\001\000\001'
 
-# dd sends the query as one packet. od prints the header of the answer.
+# sed sends the query as one packet. bash and the Rust coreutils would end a packet at each byte 10, the length of
+# `kubernetes`. od prints the header of the answer.
 # shellcheck disable=SC2016 # Expanded by bash.
-ask='exec 3<>"/dev/udp/$0/$1" && printf "$2" | dd obs=512 >&3 && od -An -tu1 -N8 <&3'
+ask='exec 3<>"/dev/udp/$0/$1" && printf "$2" | LC_ALL=C sed -n p >&3 && od -An -tu1 -N8 <&3'
 for _ in 1 2; do
 	header=$(timeout 2 bash -c "$ask" "$1" "$2" "$query" 2>/dev/null) && break
 done
