@@ -166,7 +166,9 @@ pub fn an_existing_etcd_is_used_and_left_alone(lab: &Lab) -> Result {
     lab.refuses("verify", USAGE, &["does not change an external etcd"])?;
     lab.refuses("etcd defrag", FAILED, &["does not change an external etcd"])?;
     contains(lab.run_verbosely("rotate ca")?, "etcd keeps its CA")?;
-    lab.is_healthy()
+    // etcd ends with this step, so the journey's last check would come too late.
+    lab.works_if_it_exists()?;
+    lab.down()
 }
 
 /// Starts an etcd process in the lab's network namespace, outside any node.

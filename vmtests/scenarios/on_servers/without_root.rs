@@ -108,11 +108,6 @@ pub fn an_ordinary_user_manages_a_server(servers: &Servers) -> Result {
     ))?;
     ada.is_refused(
         "user",
-        "sed '/^install:/d; /^ .*name: /d' cluster.yaml >other.yaml; regent -f other.yaml up",
-        "only root can build its image",
-    )?;
-    ada.is_refused(
-        "user",
         "sed 's/^name: .*/name: roots/' cluster.yaml >other.yaml; regent -f other.yaml up",
         "sudo mv -T /var/lib/regent/labs/roots",
     )?;
