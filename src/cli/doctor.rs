@@ -13,7 +13,7 @@ use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use regent_ops::{CommandError, doctor, support};
+use regent_ops::{CommandError, doctor, support_archive};
 
 /// The most predictions of one kind that the table shows.
 const MAX_SHOWN: usize = 10;
@@ -64,7 +64,7 @@ pub struct Doctor {
 impl Doctor {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         if let Some(out) = &self.archive {
-            support::write_archive(&context.session(), out)?;
+            support_archive::write_archive(&context.session(), out)?;
             let text = format!(
                 "wrote {out}; keys and tokens are removed, but names and addresses are not\n"
             );

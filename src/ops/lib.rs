@@ -53,7 +53,7 @@ pub mod snapshot;
 pub mod status;
 pub mod store;
 pub mod store_transfer;
-pub mod support;
+pub mod support_archive;
 pub mod twin;
 pub mod up;
 pub mod verify;

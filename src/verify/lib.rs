@@ -9,10 +9,10 @@ pub mod availability;
 mod balancing;
 mod baseline;
 mod budget;
-mod bundle;
 mod checks;
 mod client_go;
 mod data;
+mod diagnostics;
 mod error;
 mod etcd;
 mod evidence;
@@ -59,10 +59,10 @@ pub use baseline::{
     format_regressions,
 };
 pub use budget::{Budget, BudgetCheck};
-pub use bundle::node_diagnostics;
 pub use checks::Checks;
 pub use checks::{CheckLedger, CheckReport};
 pub use client_go::{ClientGoFigure, ClientGoReport};
+pub use diagnostics::node_diagnostics;
 pub use error::VerifyError;
 pub use etcd::EtcdError;
 pub use evidence::{

@@ -14,7 +14,7 @@ use crate::evidence::{CLOCK_JUMPED, Evidence, INTERRUPTED, OptionalFiles};
 use crate::history::{History, Kept, Stored};
 use crate::judge::judge;
 use crate::verdict::{Ruling, Verdict};
-use crate::{bundle, data, report};
+use crate::{data, diagnostics, report};
 
 /// The largest tolerated clock jump: an eighth of the strictest default budget.
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(250);
@@ -90,7 +90,7 @@ impl Run<'_> {
         report::write(&evidence, &verdict, out)?;
         let site = self.left.as_ref().unwrap_or(self.site);
         if verdict.verdict != Ruling::Pass
-            && let Err(error) = bundle::collect(site, &self.etcd, out).await
+            && let Err(error) = diagnostics::collect(site, &self.etcd, out).await
         {
             // The verdict does not depend on the bundle.
             self.site.events.warn(chain(&error));
