@@ -168,7 +168,7 @@ pub fn an_existing_etcd_is_used_and_left_alone(lab: &Lab) -> Result {
     contains(lab.run_verbosely("rotate ca")?, "etcd keeps its CA")?;
     // etcd ends with this step, so the journey's last check would come too late.
     lab.works_if_it_exists()?;
-    lab.down()
+    lab.run("down").map(drop)
 }
 
 /// Starts an etcd process in the lab's network namespace, outside any node.
