@@ -2,7 +2,7 @@
 # cluster.yaml with the keys under `twin` overridden. `regent up` in a row brings that lab to the real file. The real
 # cluster is not touched and need not run. docs/reference/matrices-and-baselines.md describes the keys.
 
-# The timers of kubeadm's guide and Kubernetes' defaults. matrix.yaml has the same faults with `tuning: fast`.
+# The timers of kubeadm's guide and Kubernetes' defaults. matrix.yaml has the same faults with the cluster's own.
 - faults: [power-cut, kill]
   targets: [etcd-leader]
   twin: {loadBalancer.tuning: kubeadm-docs, podFailover: stock}

@@ -18,7 +18,7 @@
   hold: 10s
   expect: survives
   short: true
-# Without quorum, or without the only load balancer, the API is down until the nodes return. No data is lost.
+# Without quorum, or without the only load balancer, clients have no API until the nodes return. No data is lost.
 - faults: [power-cut]
   targets: [etcd-quorum]
   hold: 10s
@@ -30,17 +30,15 @@
   expect: returns
   withStandby: survives
   short: true
-# The pause ends before the load balancer drops the node, so pending requests are answered then.
 - faults: [pause]
   targets: [etcd-leader]
   hold: 5s
-  expect: returns
+  expect: survives
   short: true
-# The isolated node keeps running and shares this machine's CPUs, so some requests are slow during the fault.
 - faults: [link-down, packet-loss 30%, outbound-loss 100%]
   targets: [etcd-leader]
   hold: 10s
-  expect: returns
+  expect: survives
   short: true
 # The node can send but not receive.
 - faults: [packet-loss 100%]
@@ -49,17 +47,10 @@
   expect: survives
   short: true
 # kubelet or systemd restarts the killed component.
-- faults: [component-kill kube-apiserver]
+- faults: [component-kill kube-apiserver, component-kill etcd]
   targets: [etcd-leader]
   hold: 10s
   expect: survives
-  short: true
-# The API server stays up, and returns errors on open connections until it has reconnected to the restarted etcd.
-# The hold is longer than the expected outage, because an outage that ends in the hold's last second counts as `returns`.
-- faults: [component-kill etcd]
-  targets: [etcd-leader]
-  hold: 15s
-  expect: 10s
   short: true
 - faults: [component-kill kubelet, component-kill containerd]
   targets: [any-worker]
@@ -82,17 +73,10 @@
   hold: 10s
   expect: survives
   short: true
-# Pending requests wait for the clients' 10 s timeout.
-- faults: [component-pause kube-apiserver]
-  targets: [etcd-leader]
-  hold: 20s
-  expect: 12s
-  short: true
-# The API server stays up, and returns errors on open connections.
-- faults: [component-pause etcd]
+- faults: [component-pause kube-apiserver, component-pause etcd]
   targets: [etcd-leader]
   hold: 10s
-  expect: returns
+  expect: survives
   short: true
 
 # The full matrix: other targets and longer holds. A node that holds leases stays down until they have moved.
@@ -122,24 +106,23 @@
 - faults: [stop]
   targets: [any-worker]
   expect: survives
-- faults: [kill, stop, link-down]
+- faults: [kill, stop, link-down, packet-loss 30%]
   targets: [virtual-ip-holder]
   hold: 10s
   expect: returns
   withStandby: survives
-# The holder keeps the address while some of its advertisements arrive.
 - faults: [packet-loss 30%]
-  targets: [virtual-ip-holder]
+  targets: [virtual-ip-standby]
   hold: 10s
-  expect: returns
+  expect: survives
 - faults: [pause]
   targets: [etcd-leader, etcd-follower]
   hold: 20s
-  expect: 12s
+  expect: survives
 - faults: [pause]
   targets: [etcd-leader]
   hold: 90s
-  expect: 12s
+  expect: survives
 - faults: [pause]
   targets: [any-worker]
   expect: 12s
@@ -153,54 +136,48 @@
   expect: returns
   withStandby: survives
 - faults: [link-down]
-  targets: [etcd-leader, any-worker]
+  targets: [etcd-leader]
+  expect: survives
+- faults: [link-down]
+  targets: [any-worker]
   expect: returns
 - faults: [link-down, packet-loss 30%, outbound-loss 100%]
   targets: [etcd-follower]
   hold: 10s
-  expect: returns
+  expect: survives
 - faults: [packet-loss 100%, outbound-loss 30%]
   targets: [etcd-leader]
   hold: 10s
-  expect: returns
+  expect: survives
 - faults: [packet-loss 30%, packet-loss 100%, outbound-loss 100%]
   targets: [any-worker]
   hold: 10s
   expect: returns
-# The member has no quorum, but its API server gets clients until it reports that it is not ready.
 - faults: [etcd-partition]
   targets: [etcd-leader, etcd-follower]
   hold: 10s
-  expect: returns
+  expect: survives
 # etcd exits, and cannot start until the directory is writable again.
 - faults: [disk-read-only]
   targets: [etcd-leader]
   hold: 10s
-  expect: returns
+  expect: survives
 - faults: [memory-pressure]
   targets: [etcd-leader]
   hold: 20s
   expect: survives
-- faults: [component-kill kube-apiserver]
+- faults: [component-kill kube-apiserver, component-pause kube-apiserver]
   targets: [busiest-api-server]
   hold: 10s
   expect: survives
-- faults: [component-kill etcd]
+- faults: [component-kill etcd, component-pause etcd]
   targets: [etcd-follower]
-  hold: 15s
-  expect: 10s
+  hold: 10s
+  expect: survives
 - faults: [component-kill kubelet, component-kill containerd]
   targets: [etcd-leader]
   hold: 5s
   expect: survives
-- faults: [component-pause kube-apiserver]
-  targets: [busiest-api-server]
-  hold: 20s
-  expect: 12s
-- faults: [component-pause etcd]
-  targets: [etcd-follower]
-  hold: 10s
-  expect: returns
 - faults: [component-pause kubelet, component-stop containerd]
   targets: [etcd-leader, any-worker]
   hold: 10s
@@ -213,7 +190,8 @@
 - faults: [component-stop kubelet]
   targets: [any-worker]
   expect: survives
-# keepalived gives up on a frozen haproxy only after three failed checks.
+# A frozen haproxy looks like one that a busy host has not run yet, and moving the virtual IP resets every connection.
+# keepalived therefore waits for three failed checks, about 4 s.
 - faults: [component-pause haproxy]
   targets: [virtual-ip-holder]
   hold: 5s
@@ -223,12 +201,24 @@
   hold: 5s
   expect: returns
   withStandby: survives
-# Packet delay needs netem in the kernel. The faults after it need virtual machines or host nodes, because
+# Packet delay needs netem in the kernel. The other faults from here on need virtual machines or host nodes, because
 # containers share the host's disk and clock.
+- faults: [reset]
+  targets: [etcd-leader]
+  expect: survives
+# kubelet evicts the node's pods and deletes images, so the node's return can take longer than its budget.
+- faults: [disk-full]
+  targets: [etcd-leader]
+  expect: returns
+# A member that is slow but answers keeps its clients, and etcd waits for a slow leader on every write.
 - faults: [packet-delay]
   targets: [etcd-leader, etcd-follower]
   expect: returns
-- faults: [reset, slow-disk, disk-full, clock-ahead 60s, clock-behind 60s]
+- faults: [slow-disk]
+  targets: [etcd-leader]
+  expect: returns
+# An API server judges tokens and certificates by its own clock, and no node can tell that its clock is the wrong one.
+- faults: [clock-ahead 60s, clock-behind 60s]
   targets: [etcd-leader]
   expect: returns
 

@@ -1,4 +1,4 @@
-# A highly available Kubernetes cluster with 3 control-plane nodes, stacked etcd, 2 workers and a load balancer.
+# A highly available Kubernetes cluster with 3 control-plane nodes, stacked etcd, 2 workers and 2 load balancers.
 # Only apiVersion and name are required. The values below are the defaults, except for `tuning`, `driver` and the four
 # that are `true`: remove those four for a sealed lab without add-ons.
 # `regent schema` and docs/cluster-yaml.md describe every key.
@@ -102,7 +102,7 @@ workers:
 loadBalancer:
   # `ownNodes` uses dedicated nodes. `controlPlane` uses every control-plane node; remove count, memory and cpus then.
   on: ownNodes
-  count: 1
+  count: 2
   # On existing servers, list the servers and choose an unused address as the virtual IP.
   # machines: [root@192.0.2.31]
   # address: 192.0.2.10

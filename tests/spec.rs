@@ -203,6 +203,10 @@ fn every_key_sets_only_its_own_value() {
         if path == "loadBalancer.tuning" || path == "podFailover" {
             changed.retain(|path| !path.starts_with("budgets."));
         }
+        // A single control-plane node gets a single load balancer.
+        if path == "controlPlane.count" || path == "controlPlane.endpoint" {
+            changed.retain(|path| *path != "loadBalancer.count");
+        }
         assert_eq!(changed, [path]);
         if other.is_string() || other.is_number() {
             assert_eq!(&read[path], other, "{path}");

@@ -15,7 +15,8 @@ pub(super) const HIGHLY_AVAILABLE: &str = "\
 #     machines: [root@ADDRESS, root@ADDRESS]
 #   loadBalancer: {on: controlPlane, address: FREE-ADDRESS, tuning: fast}
 #
-# `tuning: fast` takes a dead API server out of use within a second. With `podFailover: stock`, your pods keep their timers.
+# `tuning: fast` installs a small proxy on every node, so that all clients leave an unhealthy API server within seconds. With
+# `podFailover: stock`, your pods keep their timers.
 # To reach that address by a DNS name, add the name to the API servers' certificates: `extraSans: [NAME]` under `network`.
 ";
 

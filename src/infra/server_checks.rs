@@ -11,18 +11,18 @@ mod obstacles;
 mod platform;
 mod reached;
 mod ssh_session;
+mod virtual_ip;
 
 pub use describe::{DescribeError, describe, describe_with};
 pub use fix::fix;
 pub use host::{host_obstacles, minimum_containerd};
 pub use interface::Interface;
-pub use look::{
-    InspectedServers, InspectionError, LOG_IN, inspect_nodes, inspect_servers, is_taken,
-};
+pub use look::{InspectedServers, InspectionError, LOG_IN, inspect_nodes, inspect_servers};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
 pub use reached::{answers, check_login, host_name};
 pub use ssh_session::run;
+pub use virtual_ip::{is_taken, unreached_holders};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,10 +7,10 @@ use crate::plan::derive::{self, ReferencedFiles};
 use crate::plan::{EtcdClient, Plan};
 
 /// Returns the default spec with these numbers of nodes. It has `tuning: fast`, so that it can be a new cluster on
-/// servers too.
+/// servers too, and one load balancer.
 pub fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
-    spec.load_balancer.tuning = Tuning::Fast;
+    (spec.load_balancer.tuning, spec.load_balancer.count) = (Tuning::Fast, 1);
     spec.control_plane.count = control_plane;
     spec.workers.count = workers;
     spec

@@ -219,7 +219,7 @@ fn claim_name(
     let installed: BTreeSet<_> = installed.map(|node| node.name.to_string()).collect();
     if !installed.is_empty() {
         session.events.warn(format!(
-            "what regent installed on {} now counts as yours: regent no longer configures a load balancer there, and \
+            "what regent installed on {} now counts as yours: regent no longer configures a load balancer there, nor the API proxies unless you set `loadBalancer.tuning: fast`, and \
              `regent down` leaves it in place",
             abridged(&Vec::from_iter(installed), 6)
         ));

@@ -197,8 +197,7 @@ pub(super) fn applied_paths(paths: &LabPaths) -> impl Iterator<Item = Utf8PathBu
 impl Session<'_> {
     /// Fails if a cluster of the file's `name` exists, or its twin in a command on the twin, and is not the file's.
     pub(super) fn require_own_cluster(&self, name: &ClusterName) -> Result<(), CommandError> {
-        let of_caller = self.lab_of_caller(name);
-        self.require_described(&of_caller.unwrap_or_else(|| self.paths(name)))?;
+        self.require_described(&self.paths_of_original(name))?;
         match self.twin {
             true => self.require_described(&self.paths(&name.twin())),
             false => Ok(()),

@@ -62,8 +62,7 @@ pub fn run<T: Send>(
         );
     }
     let wanted = derive::with_containers(&file.plan, &file.converted);
-    let of_caller = session.lab_of_caller(&wanted.cluster);
-    let paths = of_caller.unwrap_or_else(|| session.paths(&wanted.cluster));
+    let paths = session.paths_of_original(&wanted.cluster);
     let record = Record::read(&paths)?;
     let Some(current) = record.as_ref().and_then(Record::running) else {
         let not_running = OpsError::NotRunning(wanted.cluster);

@@ -50,7 +50,40 @@ pub(super) fn check_new(
         );
     }
     let findings = [server_checks::obstacles(&servers, plan), of_hosts].concat();
-    require_ready(session, findings, (problems, remedies))
+    require_ready(session, findings, (problems, remedies))?;
+    match first_balancer {
+        true => require_movable_address(session, plan),
+        false => Ok(()),
+    }
+}
+
+/// Refuses a virtual IP that the network does not deliver to every load balancer.
+fn require_movable_address(session: &Session, plan: &Plan) -> Result<(), CommandError> {
+    let unreached = session.wait(NOTHING_CHANGED, server_checks::unreached_holders(plan))??;
+    if unreached.is_empty() {
+        return Ok(());
+    }
+    let address = plan.network.endpoint;
+    let (lost, reached): (Vec<_>, Vec<_>) = plan
+        .load_balancers()
+        .partition(|node| unreached.contains(&node.name));
+    let lost = Vec::from_iter(lost.iter().map(|node| node.address.to_string())).join(" or ");
+    let problem = format!(
+        "the network does not deliver the virtual IP {address} to {lost}, as is usual in a cloud"
+    );
+    let single = match reached.first().filter(|node| !node.joins()) {
+        Some(node) => format!("keep only {} in `loadBalancer.machines`", node.address),
+        None => format!(
+            "have the network assign {address} to one server, and make that the only one of `loadBalancer.machines`"
+        ),
+    };
+    Err(CommandError::ServersNotReady {
+        problems: vec![problem],
+        remedies: vec![
+            "use the network's own load balancer: `loadBalancer: {external: ADDRESS}`".to_owned(),
+            format!("or {single}; only clients outside the cluster then depend on that server"),
+        ],
+    })
 }
 
 /// Checks the servers whose container nodes are to be replaced by these host nodes.

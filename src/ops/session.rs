@@ -17,7 +17,7 @@ pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
 pub use servers::Naming;
 
-use regent_infra::lab::{LabError, Record};
+use regent_infra::lab::{LabError, LabPaths, Record};
 use regent_model::config::{
     Consent, Diagnostics, DriverDecision, Existing, KubernetesVersion, Limit, Machine, Overrides,
 };
@@ -135,7 +135,7 @@ impl Session<'_> {
         )
     }
 
-    /// What the file's cluster keeps where the file omits a key. An existing twin keeps its own timers.
+    /// What the file's cluster keeps where the file omits a key. An existing twin keeps its own timers and load balancers.
     fn existing(&self) -> Existing {
         let Ok(Head { name, .. }) = self.head() else {
             return Existing::default();
@@ -144,15 +144,20 @@ impl Session<'_> {
         let twin = self.twin.then(|| self.readable_record(&name.twin()));
         if let Some(plan) = twin.flatten().as_ref().and_then(Record::running) {
             (existing.tuning, existing.pod_failover) = (Some(plan.tuning), Some(plan.pod_failover));
+            existing.load_balancers = plan.dedicated_balancers();
         }
         existing
     }
 
     /// What the cluster itself keeps, whether or not the command works on its twin.
     pub(super) fn existing_cluster(&self, name: &ClusterName) -> Existing {
-        let paths = self.lab_of_caller(name).unwrap_or_else(|| self.paths(name));
-        let record = Record::read(&paths).ok().flatten();
+        let record = Record::read(&self.paths_of_original(name)).ok().flatten();
         record.as_ref().map(Record::existing).unwrap_or_default()
+    }
+
+    /// The directory of a cluster that may get a twin. Under `sudo`, it may be the caller's.
+    pub(super) fn paths_of_original(&self, name: &ClusterName) -> LabPaths {
+        self.lab_of_caller(name).unwrap_or_else(|| self.paths(name))
     }
 
     /// Chooses the file's patch release and its nodes' names, puts its binary caches to use, adds the images from `regent load`, and
@@ -172,6 +177,11 @@ impl Session<'_> {
             // A twin's nodes are containers in any case, so it has nothing to convert.
             let converted = std::mem::take(&mut file.converted);
             file.plan = derive::twin(&derive::with_containers(&file.plan, &converted))?;
+            let record = self.readable_record(&file.plan.cluster);
+            let created = record.as_ref().and_then(Record::running);
+            if created.is_some_and(|twin| twin.network.bypasses_proxies) {
+                derive::bypass_proxies(&mut file.plan);
+            }
             load::add_loaded_images(&self.paths(&file.plan.cluster), &mut file.plan);
         }
         Ok(file)

@@ -3,10 +3,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use regent_infra::lab::{Lab, LabPaths};
+use regent_infra::lab::{Lab, LabPaths, Record};
+use regent_infra::server_checks;
 use regent_model::config::{Connect, KubernetesVersion, Limit};
 use regent_model::event::Events;
-use regent_model::plan::Plan;
+use regent_model::fan_out::on_nodes;
+use regent_model::name::ClusterName;
+use regent_model::plan::render::node_proxy::PODS_WAY;
+use regent_model::plan::{Plan, derive};
 use regent_model::wait::Wait;
 use regent_reconcile::UpOptions;
 use regent_verify::Operation;
@@ -46,7 +50,11 @@ impl Twin<'_> {
         session: &Session<'_>,
         work: impl FnOnce(&Session<'_>, Opened) -> Result<T> + Send,
     ) -> Result<T> {
-        let Self { plan, backup, keep } = self;
+        let Self {
+            mut plan,
+            backup,
+            keep,
+        } = self;
         let paths = session.paths(&plan.cluster);
         let cluster = session.selected_name(session.head()?.name);
         if paths.root().exists() {
@@ -54,6 +62,9 @@ impl Twin<'_> {
         }
         // A command that escapes from the twin finds the real cluster locked, or finds that it is not root's.
         let _lock = Lab::hold(&session.paths(&cluster))?;
+        if pods_bypass_proxies(session, &cluster)? {
+            derive::bypass_proxies(&mut plan);
+        }
         super::client_go_probe::ensure(session, &session.store, &plan)?;
         let in_twin = session.for_twin();
         let create_and_work = || {
@@ -70,6 +81,33 @@ impl Twin<'_> {
         }
         outcome.map_err(|error| VerificationError::InTwin(Box::new(error)))
     }
+}
+
+/// Asks a cluster on servers whether its own CNI plugin keeps the pods from their node's API proxy. If no server answers, it is
+/// taken to, so that the twin promises no more than the cluster.
+fn pods_bypass_proxies(session: &Session<'_>, cluster: &ClusterName) -> Result<bool> {
+    let record = Record::read(&session.paths_of_original(cluster))?;
+    let plan = record.as_ref().and_then(Record::running);
+    let Some(plan) = plan.filter(|plan| {
+        plan.connect == Connect::Machines && plan.network.cni.is_provided_by_owner()
+    }) else {
+        return Ok(false);
+    };
+    let servers = plan.nodes.iter().filter_map(|node| node.machine.as_ref());
+    let ways = servers.map(|server| server_checks::run(&server.login, None, PODS_WAY));
+    let ways = session.wait(UNTOUCHED, on_nodes(ways))?;
+    let ways = Vec::from_iter(ways.iter().flatten().map(|way| way.trim()));
+    // A node without pods has no bridge yet.
+    let bypass = !ways.contains(&"proxy");
+    if bypass {
+        let why = match ways.is_empty() {
+            true => "no server answers, so regent cannot tell whether the cluster's do",
+            false => "the cluster's do not",
+        };
+        let note = format!("the twin's pods do not use their node's API proxy, because {why}");
+        session.events.note(note);
+    }
+    Ok(bypass)
 }
 
 /// Refuses to create a twin in a session that already works on one.

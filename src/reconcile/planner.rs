@@ -132,10 +132,15 @@ fn start_nodes(facts: &Facts<'_>, next: &mut Next) {
 
 /// Writes the planned files and loads the planned images.
 fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
-    for node in facts
-        .nodes()
-        .filter(|node| node.kind().is_installed_by_regent() && !facts.boots_late(node))
-    {
+    let has_files = |node: &NodePlan| match node.kind().is_installed_by_regent() {
+        true => !facts.boots_late(node),
+        // An adopted node may have joined another cluster.
+        false => {
+            facts.has_joined(node)
+                && (node.has_proxy() || facts.shows(node, |guest| guest.has_removable_proxy))
+        }
+    };
+    for node in facts.nodes().filter(|node| has_files(node)) {
         let guest = facts.guest(node);
         let is_of = |node: &NodePlan| guest.is_some_and(|guest| guest.has_files_of(node));
         // While a node leaves, the others keep their old files so that they can still reach it. Only load balancers are
@@ -145,7 +150,8 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
                 && facts.leaving().next().is_some()
                 && facts.recorded_node(node).is_some_and(is_of)
         };
-        if !is_of(node) && !still() {
+        let has_stopped = guest.is_some_and(|guest| !guest.stopped_units.is_empty());
+        if (!is_of(node) || has_stopped) && !still() {
             next.actions.push(Action::Configure(node.name.clone()));
         }
     }

@@ -12,6 +12,7 @@ mod peers;
 mod scope;
 mod servers;
 mod tools;
+mod unprotected;
 
 pub(super) use admission::require_rejoin;
 pub use admission::{Rotation, require_for_rotation};
@@ -212,6 +213,8 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
     ];
     report.obstacles.extend(found.concat());
     report.warnings.extend(peers.warnings);
+    let unprotected = unprotected::warnings(scope.recorded, scope.wanted);
+    report.warnings.extend(unprotected);
     report.skip(site);
     Ok(report)
 }

@@ -262,9 +262,7 @@ fn balancers(cluster: &ObservedCluster, endpoint: &str) -> State {
             "{endpoint}, unless a single machine serves it (not checked)"
         )),
         [only] if !is_control_plane(only) => missing(
-            format!(
-                "{only} is the only load balancer: if it fails, no client or node reaches {endpoint}"
-            ),
+            format!("{only} is the only load balancer: if it fails, nothing answers at {endpoint}"),
             "set `loadBalancer.count` to 2 in cluster.yaml (on servers, add one to `loadBalancer.machines`), then run `regent up`",
         ),
         all => fine(format!("{endpoint}, on {}", all.join(", "))),

@@ -165,6 +165,7 @@ fn run() -> RunRecord {
         },
         cluster_dns_failures: Default::default(),
         workload_budgets: super::WorkloadBudgets::default(),
+        kubernetes_service_failures: None,
         budgets_ms: limits(&Budgets {
             cluster_dns_failures: Default::default(),
             new_connection_outage: Limit::seconds(2),

@@ -51,6 +51,7 @@ mod two_members;
 mod verdict;
 mod workload;
 mod workload_impact;
+mod worst_client;
 
 pub use api::ApiError;
 pub use balancing::Balancing;

@@ -8,11 +8,14 @@ use regent_clients::kubernetes::Kubernetes;
 use regent_infra::site::Site;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_reconcile::{self as reconcile, Check};
+use regent_reconcile::{self as reconcile, Check, CheckKind};
 use tokio::time::{Instant, timeout_at};
 
 /// The interval between checks. Each one queries every node.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Outlasts the longest probation of a server in haproxy.
+const PROBATION: Duration = Duration::from_secs(30);
 
 /// Waits up to `timeout` until every health check passes, and warns whenever the set of failing checks changes. Returns
 /// the checks that failed last, and the nodes whose generated files differ from the plan. It does not wait for those
@@ -30,9 +33,13 @@ pub async fn await_preconditions(site: &Site, timeout: Duration) -> Vec<String> 
 /// The failing checks, which may recover by themselves, and the modified nodes, which do not.
 type Missing = (Vec<String>, Vec<String>);
 
-/// Checks once, and returns everything that would make a run void.
+/// Returns everything that would make a run void. It waits only if nothing but the load balancers' check fails, because they
+/// keep a server that has just recovered on probation.
 pub(super) async fn failing(site: &Site) -> Vec<String> {
     let (missing, changed) = observe(site).await;
+    if matches!(&missing[..], [only] if only.starts_with(CheckKind::LoadBalancer.name())) {
+        return await_preconditions(site, PROBATION).await;
+    }
     [missing, changed].concat()
 }
 
@@ -130,8 +137,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_with_other_files_is_missing_as_much_as_a_check() {
         let checks = vec![
-            regent_reconcile::CheckKind::Etcd.result(None),
-            regent_reconcile::CheckKind::Dns.result(Some("coredns 1 of 2".to_owned())),
+            CheckKind::Etcd.result(None),
+            CheckKind::Dns.result(Some("coredns 1 of 2".to_owned())),
         ];
         let problems = missing((checks, vec!["lb1".parse().unwrap()]));
         let files = "generated files on lb1 were modified: run `regent up` to restore them";

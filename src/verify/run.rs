@@ -8,6 +8,7 @@ mod disruption;
 mod during;
 mod end;
 mod load;
+mod node_proxies;
 mod pace;
 mod rescheduling;
 mod workloads;
@@ -310,6 +311,7 @@ impl<'a> Run<'a> {
             busy_share: host::mean(&host, |it| it.busy),
             ..self.record.tester
         };
+        self.add_budgets_of_proxies();
         let optional = OptionalFiles {
             checks,
             host,
@@ -382,6 +384,7 @@ fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) 
         tester: Tester::default(),
         budgets_ms: limits(&site.plan.budgets),
         cluster_dns_failures: site.plan.budgets.cluster_dns_failures,
+        kubernetes_service_failures: None,
         workload_budgets: WorkloadBudgets::of(&site.plan.budgets),
         subject: Subject::default(),
     }

@@ -19,9 +19,10 @@ use super::subject::{CLIENTS, is_emulated};
 use super::table::{Table, indented};
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict, resolution_ms};
 use super::workload_impact::WorkloadImpact;
+use super::worst_client::ClientOutage;
 
 /// Returns the verdict in one line, which starts with the first reason if there is one:
-/// `PASS etcd leader m2 lost power: new connections 1.1 s, writes 1.8 s, 0 of 259 acknowledged writes lost`.
+/// `PASS etcd leader m2 lost power: longest outage 1.80 s (writes), 0 of 259 acknowledged writes lost`.
 pub fn headline(verdict: &Verdict) -> String {
     let word = word(verdict.verdict);
     let words = &verdict.fault.words;
@@ -29,15 +30,14 @@ pub fn headline(verdict: &Verdict) -> String {
         let why = verdict.reasons.first().map_or("", String::as_str);
         return format!("{word} {words}: {why}");
     }
-    let outages = Probe::ALL
-        .into_iter()
-        .filter(|probe| *probe != Probe::Watch && verdict.probes.contains_key(probe))
-        .map(|probe| match verdict.outage_ms(probe) {
-            Some(0.0) => format!("{} no outage", probe.title()),
-            ms => format!("{} {}", probe.title(), length(ms)),
-        })
-        .collect::<Vec<_>>()
-        .join(", ");
+    let outages = match verdict.worst_client() {
+        Some(ClientOutage {
+            client,
+            ms: Some(ms),
+        }) => format!("longest outage {} ({client})", seconds(ms)),
+        Some(ClientOutage { client, ms: None }) => format!("an outage with {ENDLESS} ({client})"),
+        None => "no outage for any client".to_owned(),
+    };
     let ledger = &verdict.ledger;
     let api = checks::text::api_prefix(verdict);
     let writes = format!("{} acknowledged {api}writes", ledger.acknowledged);

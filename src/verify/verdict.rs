@@ -245,7 +245,7 @@ pub struct InsideReport {
     /// The node with that share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_on: Option<NodeName>,
-    /// The limit on that share, if `cluster.yaml` sets one.
+    /// The limit on that share, if `cluster.yaml` or the nodes' proxies set one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_limit: Option<f64>,
     /// False if the pod on some node did not recover.

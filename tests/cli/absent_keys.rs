@@ -142,3 +142,19 @@ fn an_existing_lab_with_kubeadms_tuning_keeps_the_stock_timers() {
     assert!(!evicts_quickly(&cluster, &cluster.text));
     assert_contains(stdout(&cluster.run("a", "plan")), "stock");
 }
+
+#[test]
+fn a_new_lab_has_two_load_balancers_and_an_existing_one_keeps_its_own() {
+    let lab = StoredCluster::new(LAB);
+    let has_second = |text: &str| printed(&lab, text, "plan").contains("lb2");
+    assert!(has_second(NEW_LAB));
+    assert!(!has_second(&format!(
+        "{NEW_LAB}controlPlane: {{count: 1}}\n"
+    )));
+    let grown = lab
+        .text
+        .replacen("controlPlane: {count: 1", "controlPlane: {count: 3", 1);
+    assert_contains(&printed(&lab, &grown, "plan"), "m3");
+    assert!(!has_second(&grown));
+    assert!(has_second(&format!("{grown}loadBalancer: {{count: 2}}\n")));
+}

@@ -86,17 +86,21 @@ pub fn count_verdicts_beside_busy_loops(lab: &Lab) -> Result {
     )
 }
 
-/// The only load balancer stands still for 5 s, in the middle of a default run's hold.
+/// Both load balancers stand still for 5 s, in the middle of a default run's hold.
 pub fn count_verdicts_of_a_planted_outage(lab: &Lab) -> Result {
     const OUTAGE: &str = "sleep 30; pkill -STOP haproxy; sleep 5; pkill -CONT haproxy";
     count(
         "an outage of 5 s beside busy loops",
         is_not_excused,
         |run| {
-            let outage = Background::start(lab.command(&ssh_line("lb1", OUTAGE))?)?;
+            let start = |node| Background::start(lab.command(&ssh_line(node, OUTAGE))?);
+            let outages = [start("lb1")?, start("lb2")?];
             let verdict = beside_busy_loops(lab, "verify", run, 30)?;
-            let outage = outage.finish()?;
-            expect(outage.status.success(), printed(&outage)).map(|()| verdict)
+            for outage in outages {
+                let outage = outage.finish()?;
+                expect(outage.status.success(), printed(&outage))?;
+            }
+            Ok(verdict)
         },
     )
 }

@@ -3,6 +3,7 @@
 pub mod busy_host;
 pub mod creation;
 pub mod failover;
+pub mod sick_master;
 pub mod size;
 
 /// The median of the values, with their range.

@@ -25,9 +25,10 @@ const BOOT: (Duration, Duration) = (Duration::from_secs(90), Duration::from_secs
 /// The timeout for a script. Creating a one-node cluster takes 40 s on an idle machine.
 const SCRIPT: Duration = Duration::from_secs(300);
 
-/// Returns the plan of the default cluster with this name.
+/// Returns the plan of the default cluster with this name, and one load balancer.
 pub fn planned(cluster: &str) -> Result<Plan> {
-    let spec = ClusterSpec::new(cluster.parse()?);
+    let mut spec = ClusterSpec::new(cluster.parse()?);
+    spec.load_balancer.count = 1;
     Ok(derive::plan(&spec, Driver::Lxc, ReferencedFiles::default()))
 }
 
@@ -35,6 +36,7 @@ pub fn planned(cluster: &str) -> Result<Plan> {
 pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
     let mut spec = ClusterSpec::new(cluster.parse()?);
     (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
+    spec.load_balancer.count = 1;
     (spec.control_plane.cpus, spec.workers.cpus) = (1, 1);
     (spec.control_plane.memory, spec.workers.memory) = (Memory::gib(1), Memory::gib(1));
     Ok(derive::plan(

@@ -23,6 +23,9 @@ pub fn nodes(control_plane: u8, workers: u8) -> String {
     format!("controlPlane: {{count: {control_plane}}}\nworkers: {{count: {workers}}}\n")
 }
 
+/// For a lab whose endpoint a step stops, or that must stay small.
+pub const ONE_BALANCER: &str = "loadBalancer: {count: 1}\n";
+
 pub struct Lab {
     name: String,
     home: Utf8PathBuf,

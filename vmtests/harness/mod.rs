@@ -33,7 +33,7 @@ pub mod prelude {
     pub use super::check::{
         Result, contains, contains_all, equal, eventually, eventually_within, expect, lacks,
     };
-    pub use super::lab::{Lab, nodes};
+    pub use super::lab::{Lab, ONE_BALANCER, nodes};
     pub use super::process::{Background, printed, quote, succeeds};
     pub use super::regent::{APP, FAILED, LACKING, PODS, REGENT, ROLLOUT, Regent, USAGE};
     pub use super::verdicts::Verify;

@@ -356,6 +356,7 @@ pub fn guest(image: &NodeImage) -> Result {
     let state = State::new()?;
     let mut spec = ClusterSpec::new("guest".parse()?);
     spec.hypervisor.connect = Connect::Uri("lxc:///system".to_owned());
+    spec.load_balancer.count = 1;
     spec.network.cidr = "198.19.0.0/24".parse()?;
     let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
     let node = &plan.nodes[1];

@@ -9,7 +9,7 @@ pub fn the_default_cluster_comes_up(workspace: &Workspace) -> Result<Lab> {
 
 /// Two control-plane nodes, so that one joins as etcd's second member, and a worker.
 pub fn two_masters_come_up(workspace: &Workspace) -> Result<Lab> {
-    Lab::new(workspace)?.up(&nodes(2, 1))
+    Lab::new(workspace)?.up(&(nodes(2, 1) + ONE_BALANCER))
 }
 
 /// For steps that create their clusters themselves.
@@ -101,9 +101,8 @@ pub fn probe_and_doctor_work_through_a_kubeconfig(lab: &Lab) -> Result {
         has_worked,
         format_args!("clients that write and watch for 3 s: {probed}"),
     )?;
-    let only = ["lb1 is the only load balancer"];
-    let findings = lab.refuses("exec -- regent doctor --cluster", 1, &only)?;
-    equal(findings.matches("missing").count(), 1)?;
+    let findings = lab.run("exec -- regent doctor --cluster")?;
+    lacks(&findings, "missing")?;
     lacks(findings, "doubtful")
 }
 

@@ -47,7 +47,7 @@ fn up_through_kills(lab: &Lab, one_in: u8) -> Result {
 pub fn two_masters_come_up_through_kills(workspace: &Workspace) -> Result<Lab> {
     let lab = Lab::new(workspace)?;
     workspace.once("up", || {
-        lab.write(&nodes(2, 1))?;
+        lab.write(&(nodes(2, 1) + ONE_BALANCER))?;
         up_through_kills(&lab, 3)?;
         println!(
             "        killed at {}",

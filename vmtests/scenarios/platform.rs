@@ -5,7 +5,7 @@ use crate::harness::prelude::*;
 use crate::harness::regent::{RECOVERED, ssh_line};
 
 /// A prefix that runs a command in the network namespace of one of the node's pods.
-const IN_A_POD: &str = "nsenter --net --target \"$(pgrep -x coredns | head -n 1)\"";
+pub const IN_A_POD: &str = "nsenter --net --target \"$(pgrep -x coredns | head -n 1)\"";
 
 /// A `curl` with retries, because a shared machine sometimes drops a connection.
 const ASK: &str = "curl --silent --show-error --fail --insecure --max-time 5 --retry 5 --retry-delay 1 --retry-all-errors";

@@ -42,7 +42,7 @@ pub fn damage_on_every_node_is_repaired(lab: &Lab) -> Result {
         (
             "m2",
             "cd /etc/kubernetes; rm pki/apiserver.crt manifests/kube-scheduler.yaml; : >/etc/hosts; \
-             rm /var/lib/kubelet/pki/*; systemctl restart kubelet",
+             rm /var/lib/kubelet/pki/*; systemctl restart kubelet; systemctl stop regent-api-proxy.socket",
         ),
         (
             "m3",
@@ -152,7 +152,7 @@ pub fn a_master_without_its_disk_rejoins(lab: &Lab) -> Result {
 pub fn status_from_before_a_power_cut_is_not_trusted(lab: &Lab) -> Result {
     let cut = |node| lab.run(&format!("node power-cut {node}")).map(drop);
     is_repaired(lab, "stale", || {
-        ["lb1", "m1", "m2", "m3", "w1", "w2"]
+        ["lb1", "lb2", "m1", "m2", "m3", "w1", "w2"]
             .into_iter()
             .try_for_each(cut)
     })

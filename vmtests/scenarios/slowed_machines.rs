@@ -36,7 +36,7 @@ pub fn a_control_plane_vm_loses_power(lab: &Lab) -> Result {
 /// Three control-plane nodes, a worker and a load balancer, in slowed time. The etcd leader's machine loses power under
 /// load. The other two go on, and have every acknowledged write.
 pub fn three_control_plane_vms_lose_their_leader(lab: &Lab) -> Result {
-    lab.write(&nodes(3, 1))?;
+    lab.write(&(nodes(3, 1) + ONE_BALANCER))?;
     lab.edit("driver: lxc", "driver: qemu, slowdown: 20")?;
     lab.run_for_hours("up")?;
     let verify = finish_within(

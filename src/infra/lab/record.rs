@@ -298,6 +298,7 @@ impl Record {
         Existing {
             tuning: self.running().map(|plan| plan.tuning),
             pod_failover: self.running().map(|plan| plan.pod_failover),
+            load_balancers: self.running().and_then(Plan::dedicated_balancers),
             containers: self.container_servers(),
         }
     }

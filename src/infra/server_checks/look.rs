@@ -13,7 +13,7 @@ use regent_model::plan::{Layout, NodePlan, NodeRole};
 
 use super::interface::{self, Interface};
 use super::reached::{are_reached, is_reached};
-use super::ssh_session::{SshSession, run};
+use super::ssh_session::SshSession;
 use super::{Machine, Peer};
 use crate::lab::{self, Login, RemoteError};
 use crate::node::{ScriptFile, script_file};
@@ -26,9 +26,6 @@ const REACH: ScriptFile = script_file!("reach.sh");
 
 /// The ports to test besides the API's: etcd's client and peer ports, and the kubelet.
 const PORTS: [&str; 3] = ["2379", "2380", "10250"];
-
-/// Prints something if an address is in use.
-const TAKEN: &str = include_str!("taken.sh");
 
 /// Stops the check's listeners. They expire by themselves, but until then they would block Kubernetes' ports.
 const CLOSE: &str = "systemctl stop regent-preflight.service";
@@ -189,16 +186,6 @@ pub async fn inspect_nodes(
         layout.api_port,
     )
     .await
-}
-
-/// Whether an address is in use in a server's network, including on that server.
-///
-/// # Errors
-/// When the login fails.
-pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, InspectionError> {
-    let ask = format!("address={address}\n{TAKEN}");
-    let output = run(host, None, &ask).await?;
-    Ok(output.contains(&address.to_string()))
 }
 
 /// Checks each server, after setting a line of shell variables.

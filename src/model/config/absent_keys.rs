@@ -12,6 +12,8 @@ use super::{Budgets, ClusterSpec, PodFailover, Tuning};
 pub struct Existing {
     pub tuning: Option<Tuning>,
     pub pod_failover: Option<PodFailover>,
+    /// The number of dedicated load balancers, if there are any.
+    pub load_balancers: Option<u8>,
     /// The servers that have container nodes.
     pub containers: BTreeSet<Ipv4Addr>,
 }
@@ -25,6 +27,14 @@ pub(super) fn fill_in(spec: &mut ClusterSpec, at: &Positions, existing: &Existin
             false => Tuning::Fastest,
         };
         spec.load_balancer.tuning = existing.tuning.unwrap_or(for_new_cluster);
+    }
+    if at.of("loadBalancer.count").is_none() && spec.load_balancer.machines.is_empty() {
+        // Servers must be listed, and a second load balancer does not save a single API server.
+        let for_new_cluster = match spec.on_machines() || spec.control_plane.count < 2 {
+            true => 1,
+            false => spec.load_balancer.count,
+        };
+        spec.load_balancer.count = existing.load_balancers.unwrap_or(for_new_cluster);
     }
     spec.keep_containers(&existing.containers);
     spec.pod_failover = spec.pod_failover.or(existing.pod_failover);

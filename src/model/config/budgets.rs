@@ -67,6 +67,7 @@ section! {
         /// node explains.
         container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
+        /// Where pods use their node's proxy, this limit and the next are `3s` for a fault, and the one after is `0s`.
         informer_staleness "informerStaleness": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
         informer_failover "informerFailover": Option<Limit> = None, optional_word(), omit "Option::is_none";
@@ -133,6 +134,9 @@ pub struct FailureShare(u8);
 impl FailureShare {
     /// The limit of an ordinary Service, whose dead backend keeps its share until its node is NotReady.
     pub const ORDINARY_SERVICE: Self = Self(60);
+
+    /// The limit of the `kubernetes` Service, where pods reach it through their node's proxy.
+    pub const THROUGH_PROXY: Self = Self(2);
 
     /// The `budgets` section that a cluster on servers needs. Before 1.34 a Service cannot prefer a pod's own node, so a
     /// lost node's CoreDNS keeps its share of lookups.

@@ -63,6 +63,10 @@ pub const ETCD_CLIENT_FILES: [&str; 3] = [
 /// The directory of the tools that regent brings to a host node, such as etcdctl and haproxy.
 pub const TOOLS_DIR: &str = "/opt/regent/bin";
 
-/// `PATH` for regent's units on a server: systemd's default, and then [`TOOLS_DIR`].
+/// `PATH` for units that need regent's own nft or curl. A server's may be too old.
+pub const TOOLS_FIRST_PATH: &str =
+    "/opt/regent/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// `PATH` for regent's other units on a server: systemd's default, and then [`TOOLS_DIR`].
 pub const SERVICE_PATH: &str =
     "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin";

@@ -294,10 +294,10 @@ section! {
         name "name": Option<EndpointName> = None, optional("api.example.org:6443", str::parse), omit "Option::is_none";
         /// Existing servers, in the format of `controlPlane.machines`. The first becomes `lb1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
-        /// The number of load balancer nodes. With `machines`, it is the number of its entries. A single load balancer
-        /// is a single point of failure; with two, failover takes less than a second. You can add or remove the second
-        /// one without interrupting clients.
-        count "count": u8 = 1, whole_number(1..=2), from |spec| counted(spec.machines.len(), spec.count);
+        /// The number of load balancer nodes. With `machines`, it is the number of its entries. With a single one, clients
+        /// outside the cluster have a single point of failure. Without this key, a new lab with a single control-plane node
+        /// gets one, and an existing lab keeps what it has. You can add or remove the second without interrupting clients.
+        count "count": u8 = 2, whole_number(1..=2), from |spec| counted(spec.machines.len(), spec.count);
         /// The virtual IP of the control plane endpoint on servers: an unused address in their network. With `endpoint:
         /// none` and several control-plane nodes, the address of one of them. A lab uses the 10th address of
         /// `network.cidr`.
@@ -307,9 +307,9 @@ section! {
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
         /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 1, cpus(1..=64);
-        /// How soon the API serves again after a control-plane node is lost. `fast` uses regent's measured settings for
-        /// haproxy. `fastest` also shortens etcd's elections and the controllers' leases, and takes a dead API server out
-        /// of the `kubernetes` Service. `kubeadm-docs` uses the example in kubeadm's high availability guide.
+        /// How soon the API serves again after a control-plane node is lost. With `fast`, every node has a proxy for the API, and
+        /// all clients leave an unhealthy master. `fastest` also shortens etcd's elections and the controllers' leases.
+        /// `kubeadm-docs` uses the example in kubeadm's high availability guide.
         /// Without this key, a new cluster gets `fastest` in a lab and `fast` on servers, and an existing cluster keeps what
         /// it has. A change recreates no node.
         tuning "tuning": Tuning = Tuning::default(), word();

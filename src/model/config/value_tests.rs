@@ -136,7 +136,11 @@ fn budgets_need_no_up() {
 fn drain_timeout_reaches_the_plan_and_is_no_difference() {
     let timeout = spec("drainTimeout: 90m").drain_timeout;
     let mut running = crate::fixture::planned(|_| {});
-    assert!(!serde_json::to_string(&running).unwrap().contains("drain"));
+    assert!(
+        !serde_json::to_string(&running)
+            .unwrap()
+            .contains("drainTimeout")
+    );
     let wanted = crate::fixture::planned(|spec| spec.drain_timeout = timeout);
     assert_eq!(crate::plan::difference(&running, &wanted), []);
     running.take_command_options(&wanted);

@@ -276,6 +276,7 @@ impl Changes {
             endpoint,
             endpoint_called,
             stands_in: _,
+            bypasses_proxies: _,
             pod_subnet: _,
             pod_subnet_v6: _,
             service_subnet: _,

@@ -36,7 +36,7 @@ impl NodeKind {
         }
     }
 
-    /// Whether regent installs, configures, joins and removes the node. Only such a node has planned files.
+    /// Whether regent installs, configures, joins and removes the node. Any other has no planned files but those of its API proxy.
     pub fn is_installed_by_regent(self) -> bool {
         match self {
             Self::Lab | Self::ServerContainer | Self::Host => true,

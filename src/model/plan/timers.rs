@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{NodePlan, NodeRole, Plan};
-use crate::config::{Driver, PodFailover, Tuning};
+use crate::config::{Driver, Endpoint, PodFailover, Tuning};
 
 const HEARTBEAT_FLAG: &str = "heartbeat-interval";
 const ELECTION_FLAG: &str = "election-timeout";
@@ -102,6 +102,24 @@ impl Plan {
     pub fn changes_timers_of(&self, now: &Self) -> bool {
         let differ = |node| now.timers().differ_on(self.timers(), node);
         self.nodes.iter().any(differ)
+    }
+
+    /// Whether a node's kubelet and pods reach the API through [a haproxy of its own](super::render::node_proxy).
+    pub(crate) fn gives_proxy_to(&self, node: &NodePlan) -> bool {
+        self.tuning != Tuning::KubeadmDocs
+            && self.endpoint == Endpoint::LoadBalancer
+            && node.joins()
+    }
+
+    /// Whether a node [steps aside](super::render::step_aside) when it is half alive.
+    pub(crate) fn lets_step_aside(&self, node: &NodePlan) -> bool {
+        let has_relief = match node.role {
+            NodeRole::ControlPlane => true,
+            NodeRole::LoadBalancer => self.load_balancers().count() > 1,
+            NodeRole::Etcd | NodeRole::Worker => false,
+        };
+        let masters = self.control_plane();
+        has_relief && masters.filter(|master| self.gives_proxy_to(master)).count() > 1
     }
 
     /// Whether nodes and pods get regent's short timers.

@@ -255,6 +255,12 @@ impl Plan {
         self.nodes.iter().filter(|node| node.balances())
     }
 
+    /// Returns the number of nodes that are only load balancers, if there are any.
+    pub fn dedicated_balancers(&self) -> Option<u8> {
+        let count = self.nodes_with(NodeRole::LoadBalancer).count();
+        u8::try_from(count).ok().filter(|count| *count > 0)
+    }
+
     /// Returns the encryption provider for Secrets.
     pub fn secrets(&self) -> SecretsCipher {
         let first = self.control_plane().next();
@@ -313,7 +319,7 @@ impl Plan {
     /// Returns a warning if the only load balancer is a single point of failure. There is none if it runs on the only
     /// control-plane node.
     pub fn warning(&self) -> Option<&'static str> {
-        let only = self.nodes_with(NodeRole::LoadBalancer).count() == 1;
+        let only = self.dedicated_balancers() == Some(1);
         only.then_some(match self.connect {
             Connect::Machines => {
                 "the only load balancer is a single point of failure; add a second server to `loadBalancer.machines`"
@@ -355,6 +361,9 @@ pub struct NetworkPlan {
     /// True in a twin whose bridge network replaces the cluster's own CNI plugin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stands_in: bool,
+    /// True in the twin of a cluster whose pods do not use their node's API proxy, as with Calico.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_proxies: bool,
     /// The pod range.
     pub pod_subnet: Ipv4Net,
     /// The IPv6 pod range of a dual-stack cluster.

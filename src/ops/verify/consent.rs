@@ -137,7 +137,7 @@ mod tests {
         // Servers have no `host` target, and this cluster has no standby load balancer.
         let many = format!(
             "{} faults in sequence: it loses up to 3 of",
-            matrix.cells.len() - 2
+            matrix.cells.len() - 3
         );
         assert!(
             words.starts_with(&many) && words.contains("everything else"),

@@ -9,6 +9,7 @@ use regent_infra::node::script_file;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 use regent_model::plan::render::balancer::Balancer;
+use regent_model::plan::render::haproxy::BACKENDS;
 use regent_model::plan::{NodePlan, Plan};
 
 use crate::ReconcileError;
@@ -67,7 +68,9 @@ pub async fn busiest_server(
 /// A tie goes to the first name. The statistics list a server once per backend.
 fn busiest(csv: &str) -> Option<NodeName> {
     let mut open: BTreeMap<&str, u64> = BTreeMap::new();
-    for server in health::statistics(csv) {
+    let carries_clients =
+        |server: &BTreeMap<_, _>| BACKENDS.iter().any(|it| server.get("pxname") == Some(it));
+    for server in health::statistics(csv).filter(carries_clients) {
         let count = server
             .get("scur")
             .and_then(|count| count.parse::<u64>().ok());
@@ -167,7 +170,8 @@ mod tests {
             control-plane,m3,0,0,5,7\n\
             unchecked,m1,0,0,1,1\n\
             unchecked,m2,0,0,0,0\n\
-            unchecked,m3,0,0,0,0\n\n";
+            unchecked,m3,0,0,0,0\n\
+            probes,m2,0,0,3,3\n\n";
         assert_eq!(busiest(csv).unwrap().as_str(), "m1");
         assert_eq!(busiest(""), None);
     }

@@ -1,6 +1,7 @@
 //! The actions: idempotent steps on nodes, etcd and the API. [`dispatch`] maps each [`Action`](super::Action) to its module.
 
 pub(super) mod addons;
+mod adopted_proxy;
 pub(super) mod connectivity;
 pub(super) mod control_plane;
 pub(super) mod control_plane_files;

@@ -10,11 +10,13 @@ use regent_model::name::NodeName;
 use regent_model::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
 use regent_model::plan::render::backup::TIMER;
 use regent_model::plan::render::libvirt::Accelerator;
+use regent_model::plan::render::node_proxy::{PROXY, REDIRECT, SOCKET};
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
 use regent_model::plan::{PlannedFile, render};
 use regent_store::image::NodeImage;
 
-use crate::actions::host;
+use crate::actions::load_balancer::RUNS_AS_IT_IS;
+use crate::actions::{adopted_proxy, host, shell};
 use crate::lookup::{changed_if, node_file, planned, planned_or_leaving, session, unknown_node};
 use crate::{Outcome, ReconcileError, fingerprint};
 
@@ -111,7 +113,7 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
             script_file!("../scripts/apply-host-files.sh").with_arguments(paths)
         }
     };
-    if !node.kind().is_on_server() && !node.files.iter().any(|file| file.path == HOSTS_FILE) {
+    if !node.kind().is_on_server() && !node.has_file(HOSTS_FILE) {
         script += &script_file!("../scripts/remove-marked-file.sh")
             .with_arguments([HOSTS_FILE, HOSTS_MARK]);
     }
@@ -122,7 +124,12 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
-        script += &apply_service(node, render::eviction::FILES);
+        script += &REMOVE_UNIT.with_arguments(EVICTION);
+    }
+    if node.joins() {
+        script += &apply_failover(node);
+    } else if node.balances() {
+        script += &apply_service(node, render::step_aside::FILES);
     }
     if node.has_member() {
         script += &apply_service(node, render::etcd_weight::FILES);
@@ -133,16 +140,25 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
             render::node_clock::UNIT
         );
     }
-    script
-        + &script_file!("../scripts/record-node-fingerprint.sh")
-            .with_arguments([fingerprint::of_node(node)])
+    script + &record(node)
+}
+
+fn record(node: &NodePlan) -> String {
+    script_file!("../scripts/record-node-fingerprint.sh")
+        .with_arguments([fingerprint::of_node(node)])
 }
 
 const REMOVE_UNIT: ScriptFile = script_file!("../scripts/remove-unit.sh");
 
+/// Release 0.2 installed this service with `tuning: fastest`.
+const EVICTION: [&str; 2] = [
+    "/etc/systemd/system/regent-evict.service",
+    "/etc/regent/evict-api-servers",
+];
+
 fn has_backup_timer(node: &NodePlan) -> bool {
     let [_, _, timer] = render::backup::FILES;
-    node.files.iter().any(|file| file.path == timer)
+    node.has_file(timer)
 }
 
 /// The script that starts the backup timer if it is planned, and otherwise removes it.
@@ -154,13 +170,32 @@ fn apply_backup_timer(node: &NodePlan) -> String {
     }
 }
 
-/// The same for a service, given the paths of its unit and its script.
+/// The same for a service, given the paths of its unit and its script. It restarts only if they have changed.
 fn apply_service(node: &NodePlan, files @ [path, _]: [&str; 2]) -> String {
-    let unit = path.rsplit('/').next().unwrap_or(path);
-    match node.files.iter().any(|file| file.path == path) {
-        true => format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n"),
+    match node.has_file(path) {
+        true => ensure_service(&files),
         false => REMOVE_UNIT.with_arguments(files),
     }
+}
+
+/// The same for the node's API proxy, and a master's watch over itself. The redirection starts last, and ends with the socket.
+fn apply_failover(node: &NodePlan) -> String {
+    let units = [SOCKET.as_slice(), &PROXY, &REDIRECT];
+    let proxy = match node.has_proxy() {
+        true => units.map(ensure_service),
+        false => units.map(|files| REMOVE_UNIT.with_arguments(files)),
+    };
+    // Otherwise systemctl would warn a server's administrator that every unit has changed.
+    let reload = match node.kind().is_host() && node.has_proxy() {
+        true => "systemctl daemon-reload\n",
+        false => "",
+    };
+    apply_service(node, render::step_aside::FILES) + &proxy.concat() + reload
+}
+
+fn ensure_service(files: &[&str]) -> String {
+    let ensure = script_file!("../scripts/ensure-unit.sh").with_arguments(files);
+    shell::with_prelude(&[RUNS_AS_IT_IS], &ensure)
 }
 
 /// Writes the node's planned files and makes them take effect.
@@ -173,7 +208,20 @@ pub(crate) async fn configure(
     let session = session(site, name)?;
     let file = |it: &PlannedFile| node_file(&it.path, it.mode, it.content.clone().into());
     let files: Vec<_> = node.files.iter().map(file).collect();
-    if node.kind() == NodeKind::Host {
+    if node.kind() == NodeKind::Adopted {
+        if !node.has_proxy() {
+            return adopted_proxy::remove(site, node).await;
+        }
+        // The removal script comes first, so that nothing is left without it.
+        session.push(&files).await?;
+        adopted_proxy::add_tools(site, image, node).await?;
+        let script = format!(
+            "systemctl daemon-reload\n{}{}",
+            apply_failover(node),
+            record(node)
+        );
+        return Ok(session.script(script).run().await.map(drop)?);
+    } else if node.kind() == NodeKind::Host {
         host::add_tools(site, image, node).await?;
     } else if node.kind().has_regent_image() && has_backup_timer(node) {
         super::in_place::copy_binary_to_node(site, image, name, "age", "/usr/bin/age").await?;
@@ -186,14 +234,14 @@ pub(crate) async fn configure(
 
 #[cfg(test)]
 mod tests {
-    use regent_model::config::Driver;
+    use regent_model::config::{Driver, Tuning};
     use regent_model::fixture::planned;
 
     use super::*;
 
     #[test]
     fn systemd_reloads_only_for_files_that_may_be_units() {
-        let plan = planned(|_| {});
+        let plan = planned(|spec| spec.load_balancer.tuning = Tuning::KubeadmDocs);
         let mut worker = plan.workers().next().unwrap().clone();
         assert_eq!(reload(&worker), "no-reload");
         worker.files[0].path = "/etc/systemd/system/kubelet.service.d/own.conf".into();

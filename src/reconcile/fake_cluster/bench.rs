@@ -99,6 +99,7 @@ impl Bench {
     pub(super) fn of(change: impl FnOnce(&mut ClusterSpec)) -> Self {
         let mut spec = ClusterSpec::new("bench".parse().unwrap());
         spec.load_balancer.tuning = regent_model::config::Tuning::Fast;
+        spec.load_balancer.count = 1;
         spec.network.cidr = network().parse().unwrap();
         change(&mut spec);
         let scratch = tempfile::tempdir().unwrap();

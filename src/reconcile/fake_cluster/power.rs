@@ -192,6 +192,14 @@ fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
             fs::write(units.join(unit), "").unwrap();
         }
     }
+    for unit in ["regent-api-redirect", "regent-step-aside"] {
+        if disk
+            .join(format!("var/lib/regent/{unit}.service.sums"))
+            .exists()
+        {
+            fs::create_dir_all(disk.join("run").join(unit)).unwrap();
+        }
+    }
     kubelet || member || units.join("haproxy").exists()
 }
 

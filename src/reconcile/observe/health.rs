@@ -156,12 +156,12 @@ pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<Nod
     }
 }
 
-/// The nodes whose files differ from the plan. `up` writes no files to adopted nodes.
+/// The nodes whose files differ from the plan.
 fn changed(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
     let is_changed = |node: &&NodePlan| {
         let guest = observed
             .guest(&node.name)
-            .filter(|_| node.kind().is_installed_by_regent());
+            .filter(|_| !node.files.is_empty());
         guest.is_some_and(|guest| !guest.has_files_of(node))
     };
     names(plan.nodes.iter().filter(is_changed))
@@ -352,6 +352,13 @@ fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<
         let pressures = conditions.filter(|condition| condition.ends_with("Pressure"));
         pressures.map(|pressure| format!("{} ({pressure})", node.name))
     });
+    let stopped = names(wanted()).flat_map(|name| {
+        let units = observed
+            .guest(name)
+            .into_iter()
+            .flat_map(|it| &it.stopped_units);
+        units.map(move |unit| format!("{name} ({unit})"))
+    });
     join_problems([
         listed("not ready", unready),
         listed("CNI plugin not ready", without_network),
@@ -359,6 +366,7 @@ fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<
         listed("short of resources", pressed),
         listed("no pod CIDR", without_range.map(|(name, _)| name)),
         listed("no control-plane label", unmarked),
+        listed("service stopped", stopped),
     ])
 }
 

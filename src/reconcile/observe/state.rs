@@ -153,6 +153,10 @@ pub struct NodeObservation {
     pub images: BTreeSet<String>,
     /// The node's backups. Observed only if the plan has backups.
     pub backups: Backups,
+    /// Whether regent has given the node a proxy although it is adopted.
+    pub has_removable_proxy: bool,
+    /// The units of the node's API proxy that should run, and do not.
+    pub stopped_units: Vec<String>,
     /// On a load balancer whose haproxy and keepalived run with their current files: the SHA-256 of the CA certificate
     /// against which haproxy verifies API servers.
     pub balancing: Option<String>,
@@ -211,6 +215,7 @@ impl NodeObservation {
     pub(crate) fn configure(&mut self, node: Option<&NodePlan>) {
         self.configured = node.map(fingerprint::of_node);
         self.files.clear();
+        self.stopped_units.clear();
     }
 
     /// Whether a time is in the past or within the next month.

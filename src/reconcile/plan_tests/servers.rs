@@ -279,7 +279,9 @@ fn a_converted_node_keeps_its_number_and_pods() {
 fn a_host_node_keeps_its_servers_names_and_resolver() {
     let text = file("", &["1"], &["2"]).replace("cidr:", "cni: none, cidr:");
     let (plan, _) = planned_after(None, &text, &[]).unwrap();
-    assert_eq!(plan.nodes[1].files, []);
+    for file in &plan.nodes[1].files {
+        assert!(file.path.as_str().contains("/regent"), "{}", file.path);
+    }
     let join = text_of(&plan, "nodes/s2/kubeadm-join.yaml").unwrap();
     assert!(!join.contains("resolv-conf"), "{join}");
     let bridged = after(None, "", &["1"], &["2"]);
@@ -297,7 +299,12 @@ fn only_a_named_endpoint_may_change_its_address() {
     };
     let now = at("external: 192.0.2.8, name: api.example.org");
     let moved = at("external: 192.0.2.9, name: api.example.org");
-    assert_eq!(now.nodes, moved.nodes);
+    assert!(
+        now.nodes
+            .iter()
+            .map(|it| &it.settings)
+            .eq(moved.nodes.iter().map(|it| &it.settings))
+    );
     let changes = difference(&now, &moved);
     assert!(matches!(&changes[..], [only] if only.reach == Reach::Up));
     let changes = difference(&at("external: 192.0.2.8"), &at("external: 192.0.2.9"));

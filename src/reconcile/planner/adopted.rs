@@ -168,6 +168,7 @@ mod tests {
                 let own = &mut spec.control_plane;
                 own.adopted = [(name("server1"), "192.0.2.11".parse().unwrap())].into();
                 own.count = 1;
+                spec.load_balancer.tuning = regent_model::config::Tuning::KubeadmDocs;
                 change(spec);
             });
             steps(&plan).iter().map(ToString::to_string).collect()

@@ -25,9 +25,10 @@ pub(super) fn plan_with_etcd(etcd: u8, control_plane: u8, workers: u8) -> Plan {
     })
 }
 
-/// The plan of the default spec after a change.
+/// The plan of the default spec with one load balancer, after a change.
 pub(super) fn plan_with(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
+    spec.load_balancer.count = 1;
     change(&mut spec);
     let files = ReferencedFiles {
         manifests: vec![("10-app.yaml".to_owned(), "kind: ConfigMap".to_owned())],

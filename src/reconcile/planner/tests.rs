@@ -350,3 +350,36 @@ fn static_pods_removed_by_hand_are_regenerated() {
     });
     assert_eq!(all_actions(&plan, &observed), ["restore m2", "settle"]);
 }
+
+#[test]
+fn a_node_whose_proxy_has_stopped_is_configured_again() {
+    let (plan, mut observed) = cluster(3, 1);
+    change(&mut observed, "w1", |guest| {
+        guest.stopped_units = vec!["regent-api-redirect".to_owned()];
+    });
+    assert_eq!(actions(&plan, &observed), ["configure w1"]);
+}
+
+#[test]
+fn an_adopted_node_is_configured_only_to_get_or_lose_its_proxy() {
+    use regent_model::config::Tuning;
+    let with = |tuning| {
+        plan_with(|spec| {
+            regent_model::fixture::adopted(spec);
+            spec.control_plane.endpoint = Endpoint::LoadBalancer;
+            spec.load_balancer.external = Some("192.0.2.10".parse().unwrap());
+            spec.load_balancer.tuning = tuning;
+        })
+    };
+    let (stock, fast) = (with(Tuning::KubeadmDocs), with(Tuning::Fast));
+    let mut observed = at_rest(&stock);
+    let configures =
+        |plan, observed: &_| actions(plan, observed).contains(&"configure server1".to_owned());
+    change(&mut observed, "server1", |guest| guest.configured = None);
+    assert!(!configures(&stock, &observed) && configures(&fast, &observed));
+    configured(&mut observed, &fast);
+    change(&mut observed, "server1", |guest| {
+        guest.has_removable_proxy = true;
+    });
+    assert!(configures(&stock, &observed) && !configures(&fast, &observed));
+}

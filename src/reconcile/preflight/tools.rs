@@ -38,6 +38,9 @@ const TO_UPGRADE_CONTROL_PLANE: &[Tool] =
 /// Changing a node's settings in place.
 const TO_RECONFIGURE: &[Tool] = &[SYSTEMD_RUN, ("find", "findutils")];
 
+/// Unpacking and starting the API proxy.
+const TO_INSTALL_PROXY: &[Tool] = &[TAR, ("gzip", "gzip"), ("ip", "iproute2 or iproute")];
+
 /// Creating a bootstrap token for other nodes and handing them files.
 const TO_ADMIT: &[Tool] = &[KUBEADM, SYSTEMD_RUN, TAR];
 
@@ -69,7 +72,17 @@ fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {
     let reconfigured = scope.reconfigured.contains(&node.name);
     let leaves = scope.leaving.contains_key(&node.name);
     let joins = scope.created().iter().any(|node| node.joins());
+    let had_proxy = scope
+        .recorded
+        .and_then(|plan| plan.node(&node.name))
+        .is_some_and(NodePlan::has_proxy);
+    let gets_proxy = !had_proxy
+        && scope
+            .wanted
+            .node(&node.name)
+            .is_some_and(NodePlan::has_proxy);
     let groups = [
+        (gets_proxy, TO_INSTALL_PROXY),
         (
             control_plane && (upgraded || scope.drained.contains(&node.name)),
             TO_STOP,

@@ -7,16 +7,6 @@
 set -eu
 own=$1 endpoint=$2 ca_file=$3 interface_file=$4 haproxy=$5 haproxy_config=$6 keepalived=$7 keepalived_config=$8
 
-# Usage: ensure SERVICE FILE...
-ensure() {
-	runs "$1" && return
-	systemctl enable --quiet --no-reload "$1"
-	systemctl reload-or-restart "$1"
-	service=$1
-	shift
-	sha256sum "$@" >"/var/lib/regent/$service.sums"
-}
-
 # A host node's server may have another haproxy.
 PATH=/opt/regent/bin:$PATH haproxy -c -q -f "$haproxy_config"
 # A killed "regent up" may have left test listeners on the port.
@@ -24,13 +14,12 @@ systemctl stop 'regent-listen-*.service' 2>/dev/null || true
 # shellcheck disable=SC2046 # The second word is the interface.
 set -- $(ip -o -4 address show to "$own")
 echo "interface ${2-}" >"$interface_file"
-mkdir -p /var/lib/regent
 ensure "$haproxy" "$haproxy_config" "$ca_file"
 ensure "$keepalived" "$keepalived_config" "$interface_file"
 # Otherwise systemctl would warn the administrator of a host node that every unit has changed.
 [ "$haproxy" = haproxy ] || systemctl daemon-reload
 tries=0
-until socat -u OPEN:/dev/null "TCP:$endpoint:$REGENT_API_PORT,connect-timeout=1" 2>/dev/null; do
+until socat -u OPEN:/dev/null "TCP:$endpoint:$REGENT_API_PORT,connect-timeout=1,lowport" 2>/dev/null; do
 	tries=$((tries + 1))
 	[ $tries -lt 30 ] || { echo "no load balancer has taken the address $endpoint" >&2; exit 1; }
 	sleep 0.1

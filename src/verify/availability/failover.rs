@@ -31,7 +31,7 @@ pub fn examine_failover(plan: &Plan) -> Option<Finding> {
             format!(
                 "the loss of a control-plane node interrupts clients for about {SLOW_OUTAGE} s, because haproxy has the timers of kubeadm's guide"
             ),
-            "set `loadBalancer.tuning: fast` in cluster.yaml, and run `regent up`, which only reloads haproxy",
+            "set `loadBalancer.tuning: fast` in cluster.yaml, and run `regent up`, which adds a proxy to every node",
         ),
     };
     Some(finding("failover", state))

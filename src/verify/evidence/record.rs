@@ -76,6 +76,9 @@ pub struct RunRecord {
     /// The budget for failed DNS lookups.
     #[serde(default, skip_serializing_if = "FailureShare::is_default")]
     pub cluster_dns_failures: FailureShare,
+    /// The budget for failed requests to the `kubernetes` Service, if pods reach the API through their nodes' proxies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes_service_failures: Option<FailureShare>,
     /// The budgets for the user's workloads.
     #[serde(default, skip_serializing_if = "WorkloadBudgets::is_empty")]
     pub workload_budgets: WorkloadBudgets,

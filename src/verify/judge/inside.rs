@@ -37,6 +37,15 @@ fn allowed(of: Dependency, report: &InsideReport) -> f64 {
     report.unanswered_limit.unwrap_or(default.share())
 }
 
+/// The run's limit on that share, if it is not the usual one.
+fn own_limit(of: Dependency, run: &RunRecord) -> Option<FailureShare> {
+    match of {
+        Dependency::ClusterDns => Some(run.cluster_dns_failures).filter(|it| !it.is_default()),
+        Dependency::KubernetesService => run.kubernetes_service_failures,
+        Dependency::PodService => None,
+    }
+}
+
 /// Returns each dependency's report for the worst affected node.
 pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport> {
     let lanes = complete_lanes(evidence);
@@ -116,9 +125,7 @@ fn report(
         silence_at_ms: silence.from.millis_from(from),
         unanswered_share: unanswered_share(requests, run),
         unanswered_on: Some(node.clone()),
-        unanswered_limit: Some(run.cluster_dns_failures)
-            .filter(|limit| of == Dependency::ClusterDns && !limit.is_default())
-            .map(FailureShare::share),
+        unanswered_limit: own_limit(of, run).map(FailureShare::share),
         recovered: phases.end.since(last) < RECOVERY_WINDOW,
     }
 }

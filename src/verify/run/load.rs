@@ -97,6 +97,7 @@ impl Run<'_> {
         started?;
         self.record.inside = clients.nodes().cloned().collect();
         self.await_client_go(client_go).await?;
+        self.observe_proxies().await;
         if moves_pods {
             let replicas = workload::replicas(&self.site.plan);
             workload::make(&self.api, &self.namespace, replicas).await?;

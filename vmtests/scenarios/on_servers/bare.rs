@@ -140,6 +140,34 @@ pub(super) fn behind_two_balancers() -> String {
     )
 }
 
+/// The switch passes the virtual IP to no server, as in a cloud, and then to one. With that one as the only load balancer, the
+/// cluster comes up, and its node outlives it.
+pub fn an_address_that_cannot_move_is_refused(servers: &Servers) -> Result {
+    const SWITCH_DROPS: &str =
+        "ebtables --append FORWARD --protocol IPv4 --jump DROP --ip-destination";
+    describe(servers, &behind_two_balancers())?;
+    servers.shell(&format!("{SWITCH_DROPS} {ENDPOINT}"))?;
+    let nowhere = format!("the virtual IP {ENDPOINT} to {SECOND} or {THIRD},");
+    servers.refuses("up", LACKING, &[&nowhere, "external: ADDRESS"])?;
+    let second = servers.on(2, "cat /sys/class/net/eth0/address")?;
+    servers.shell(&format!(
+        "ebtables --insert FORWARD --jump ACCEPT --destination {second}"
+    ))?;
+    let (lost, way) = (format!(" to {THIRD},"), format!("keep only {SECOND} in"));
+    servers.refuses("up", LACKING, &[&lost, &way])?;
+    servers.are_as_before()?;
+
+    servers.edit(&format!(", {THIRD}]"), "]")?;
+    servers.run("up")?;
+    servers.run_confirmed("node power-cut lb1")?;
+    let ask = format!("curl -fsSk --noproxy '*' --max-time 5 https://{ENDPOINT}:6443/readyz");
+    equal(servers.on(1, &ask)?, "ok")?;
+    servers.run("node start lb1")?;
+    servers.run_confirmed("down")?;
+    servers.shell("ebtables --flush FORWARD")?;
+    servers.are_as_before()
+}
+
 /// Two servers are dedicated load balancers for a third, and get no Kubernetes. The cluster survives the loss of either.
 pub fn servers_are_load_balancers(servers: &Servers) -> Result {
     describe(servers, &behind_two_balancers())?;

@@ -126,7 +126,7 @@ pub fn an_unfinished_migration_is_rolled_back(servers: &Servers) -> Result {
     equal(servers.run(PODS)?, pods)
 }
 
-/// No request to the API or the application fails, and no pod restarts.
+/// No request to the API or the application fails, no controller loses its Lease, and no pod restarts.
 pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
     contains(servers.text()?, "FREE-ADDRESS, tuning: fast}")?;
     servers
@@ -137,6 +137,8 @@ pub fn an_existing_cluster_is_migrated_under_load(servers: &Servers) -> Result {
         servers.while_shopping(1, || servers.keeps_serving(&under_load(servers, "up")?))?;
     is_at_worst_slow(&verdict)?;
     no_request_failed(&verdict, 0)?;
+    let without_leader = &verdict["client_go"]["elections"][0]["length_ms"];
+    equal(without_leader.as_f64(), Some(0.0))?;
     equal(servers.run(PODS)?, pods)?;
     servers.store("migrated")?;
     for server in [2, 3] {

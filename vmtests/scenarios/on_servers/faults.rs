@@ -3,15 +3,29 @@
 use super::{SETTLED, survives, verify};
 use crate::harness::prelude::*;
 use crate::harness::servers::{SECOND, Servers};
+use crate::scenarios::sick_master::no_client_notices;
 
 /// The start of a shell command for a fault that reverts itself after 30 s.
 const BRIEFLY: &str = "REGENT_FAULT_LIMIT=30 regent";
+
+/// The hold outlasts the controllers' Leases.
+pub fn every_client_leaves_a_sick_leader(servers: &Servers) -> Result {
+    for fault in [
+        "power-cut",
+        "component-pause --component kube-apiserver",
+        "etcd-partition",
+    ] {
+        let line = format!("{} --fault {fault} --hold 20", verify(servers)?);
+        no_client_notices(servers, &line)?;
+    }
+    Ok(())
+}
 
 /// Faults inside a control-plane node keep SSH access open.
 pub fn faults_inside_end_by_themselves(servers: &Servers, node: &str) -> Result {
     // Counts regent's nftables tables, stopped processes and kubelets.
     const COUNTS: &str = "
-        nft list tables | grep -c regent- || true
+        nft list tables | grep -v -e regent-api-proxy -e regent-step-aside | grep -c regent- || true
         cat /proc/[0-9]*/status 2>/dev/null | grep -c '^State:.T' || true
         pgrep --exact --count kubelet || true";
     let kubelet = || servers.ssh(node, "pgrep --exact kubelet || true");

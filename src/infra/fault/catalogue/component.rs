@@ -177,12 +177,13 @@ fn unit(component: Component, reach: Reach) -> &'static str {
 /// Signals a component and saves its PIDs in the file `note`. Processes of the same name in other network namespaces
 /// belong to pods or other containers, and are left alone.
 fn signal(component: Component, reach: Reach, signal: &str, note: &str) -> String {
-    // A host node's server may run a haproxy of its own.
-    let own = match unit(component, reach) {
-        unit if unit == component.name() => String::new(),
-        unit => format!(
-            " | while read -r one; do ! grep -qs /{unit}.service /proc/$one/cgroup || echo $one; done | grep ."
+    // The node's own proxy is a haproxy too, and a host node's server may run yet another.
+    let own = match component {
+        Component::Haproxy => format!(
+            " | while read -r one; do ! grep -qs /{}.service /proc/$one/cgroup || echo $one; done | grep .",
+            unit(component, reach)
         ),
+        _ => String::new(),
     };
     format!(
         "found=$(pgrep --exact --ns $$ --nslist net {component}{own}) || {{ echo 'no {component} runs there' >&2; exit 1; }}\n\

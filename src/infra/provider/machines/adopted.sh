@@ -23,6 +23,7 @@ release() {
 	end_outage
 	kubeadm reset --force --cert-dir "$1" --skip-phases=remove-etcd-member >/dev/null
 	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade /var/lib/regent/settings-before
+	[ ! -f /etc/regent/remove-api-proxy ] || sh /etc/regent/remove-api-proxy
 	forget
 	systemctl stop kubelet
 	for program in kubeadm kubectl kubelet; do

@@ -110,35 +110,6 @@ fn failures_are_grouped_by_peer() {
     assert_eq!(unreached(output, &open), wanted);
 }
 
-/// The test must work without `ping`, and must find the server's own address.
-#[test]
-fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
-    const NETWORK: &str = include_str!("fixtures/neighbour.sh");
-    for (address, taken) in [
-        ("192.0.2.1", true),
-        ("192.0.2.2", true),
-        ("192.0.2.3", false),
-    ] {
-        let output = std::process::Command::new("unshare")
-            .args([
-                "--map-root-user",
-                "--net",
-                "--pid",
-                "--fork",
-                "--mount-proc",
-                "timeout",
-                "60",
-                "sh",
-                "-c",
-            ])
-            .arg(format!("{NETWORK}\naddress={address}\n{TAKEN}"))
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(!output.stdout.is_empty(), taken, "{address}: {output:?}");
-    }
-}
-
 #[test]
 fn a_member_may_be_dead_but_not_behind_a_firewall() {
     let members = ["10.0.0.1".to_owned()];

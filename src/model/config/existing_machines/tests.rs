@@ -57,13 +57,13 @@ fn adopted_nodes_mix_with_regent_nodes() {
     let loaded = load_file(&text).unwrap();
     let plan = plan_of(&loaded.spec);
     let nodes = plan.control_plane().map(|node| {
-        let own = (node.adopted, node.balances(), node.files.is_empty());
+        let own = (node.adopted, node.balances(), node.has_proxy());
         (node.name.as_str(), node.address.octets()[3], own)
     });
     let wanted = [
         ("server1", 11, (true, false, true)),
-        ("m1", 12, (false, true, false)),
-        ("m2", 13, (false, true, false)),
+        ("m1", 12, (false, true, true)),
+        ("m2", 13, (false, true, true)),
     ];
     assert_eq!(nodes.collect::<Vec<_>>(), wanted);
 }

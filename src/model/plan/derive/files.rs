@@ -27,12 +27,29 @@ pub(super) fn node_files(
     node: &NodePlan,
     listings: &Listings<'_>,
 ) -> Vec<PlannedFile> {
-    if !node.kind().is_installed_by_regent() {
-        return Vec::new();
+    let mut files = Vec::from_iter(render::haproxy::script(plan, node));
+    if plan.gives_proxy_to(node) {
+        files.extend(render::node_proxy::files(plan, node));
     }
+    if plan.lets_step_aside(node) {
+        files.extend(render::step_aside::files(plan, node));
+    }
+    if node.kind().is_installed_by_regent() {
+        add_installation(plan, node, listings, &mut files);
+    }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files
+}
+
+/// Adds the files that an adopted node has its owner's version of.
+fn add_installation(
+    plan: &Plan,
+    node: &NodePlan,
+    listings: &Listings<'_>,
+    files: &mut Vec<PlannedFile>,
+) {
     let file = PlannedFile::new;
     let has_image = node.kind().has_regent_image();
-    let mut files = Vec::new();
     if has_image {
         files.push(file("/etc/hosts", listings.hosts.clone()));
     }
@@ -48,7 +65,7 @@ pub(super) fn node_files(
         files.push(file(path, text.to_owned()));
     }
     if let Some(subnet) = node.pod_subnet {
-        let conflist = render::cni::conflist(subnet);
+        let conflist = render::cni::conflist(&plan.network, subnet);
         // containerd uses the first file by name. Restoring a backup briefly adds the original cluster's file, such as
         // `00-multus.conf`.
         let path = match plan.network.stands_in {
@@ -71,7 +88,6 @@ pub(super) fn node_files(
         files.push(file(service, render::backup::service()));
         files.push(file(timer, render::backup::timer(backup, position as u64)));
     }
-    files.extend(render::eviction::files(plan, node));
     if render::etcd_weight::is_needed(plan, node) {
         files.extend(render::etcd_weight::files());
     }
@@ -109,7 +125,5 @@ pub(super) fn node_files(
             files.push(file("/etc/systemd/network/10-lab.network", interface));
         }
     }
-    plan.custom.add_files(node, &mut files);
-    files.sort_by(|a, b| a.path.cmp(&b.path));
-    files
+    plan.custom.add_files(node, files);
 }

@@ -15,5 +15,5 @@ pub use plan::{ReferencedFiles, plan};
 pub use servers::{
     KnownServer, ServerConflict, ServerState, Servers, assign, with_containers, without_server,
 };
-pub use twin::{NoTwin, twin, twin_name};
+pub use twin::{NoTwin, bypass_proxies, twin, twin_name};
 pub use twin_addresses::twin_notes;

@@ -205,6 +205,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
         endpoint,
         endpoint_called: spec.load_balancer.name.clone(),
         stands_in: false,
+        bypasses_proxies: false,
         pod_subnet: spec.network.pod_subnet.trunc(),
         service_subnet: spec.network.service_subnet.trunc(),
         pod_subnet_v6: spec.network.pod_subnet_v6,

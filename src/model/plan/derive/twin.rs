@@ -78,6 +78,12 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     Ok(twin)
 }
 
+/// Keeps a twin's pods from using their node's API proxy. A plan does not say whether the cluster's own CNI plugin does.
+pub fn bypass_proxies(twin: &mut Plan) {
+    twin.network.bypasses_proxies = true;
+    complete(twin);
+}
+
 /// Returns the twin's name for a node on a server. Lab node names have no hyphen, because cleanup finds their leftovers
 /// by name.
 ///
@@ -199,6 +205,18 @@ mod tests {
     fn twin_of_a_lab_differs_only_in_name() {
         let named = planned(|spec| spec.name = "demo-twin".parse().unwrap());
         assert_eq!(twin(&planned(|_| {})).unwrap(), named);
+    }
+
+    #[test]
+    fn pods_that_bypass_the_proxies_are_on_another_bridge() {
+        let is_on_cni0 = |twin: &Plan| {
+            let mut files = twin.nodes.iter().flat_map(|node| &node.files);
+            files.any(|file| file.content.contains(r#""bridge": "cni0""#))
+        };
+        let mut twin = twin(&planned(adopted)).unwrap();
+        assert!(is_on_cni0(&twin));
+        bypass_proxies(&mut twin);
+        assert!(!is_on_cni0(&twin));
     }
 
     #[test]

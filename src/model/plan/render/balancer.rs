@@ -75,7 +75,7 @@ pub(crate) fn files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     let file = PlannedFile::new;
     let unit = |name: &str, text| file(&format!("/etc/systemd/system/{name}.service"), text);
     let mut files = vec![
-        file(balancer.haproxy_config, haproxy::config_for(plan, balancer)),
+        file(balancer.haproxy_config, haproxy::of_balancer(plan, node)),
         file(balancer.keepalived_config, keepalived::config(plan, node)),
     ];
     if !node.kind().has_regent_image() {

@@ -1,8 +1,12 @@
-//! The load balancer's configuration.
+//! haproxy's configuration, for a load balancer and for a [node's own proxy](super::node_proxy).
+
+use camino::Utf8Path;
 
 use super::balancer::Balancer;
+use super::step_aside::PROBE_PORTS;
 use crate::config::Tuning;
-use crate::plan::Plan;
+use crate::plan::{NodePlan, Plan, PlannedFile};
+use crate::sha256::Sha256;
 
 /// The path of the cluster's CA certificate on a load balancer. haproxy does not start without it.
 pub const CLUSTER_CA: &str = "/etc/haproxy/cluster-ca.crt";
@@ -10,28 +14,75 @@ pub const CLUSTER_CA: &str = "/etc/haproxy/cluster-ca.crt";
 /// haproxy's control socket: `show servers state` and friends.
 pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 
-/// Renders `haproxy.cfg`. It lists every planned control-plane node from the start, so haproxy needs no reload while
-/// the cluster is created or when a worker is added.
-///
-/// All tunings use the same health check, and differ only in their timers: `GET /readyz` over TLS, verified against
-/// the cluster's CA and the node's name. A TCP check would fill the API server's log with handshake errors, and pass
-/// while etcd is down. `/healthz`, which kubeadm's guide uses, keeps passing while an API server shuts down. An
-/// unreachable node answers neither, so this choice does not affect a comparison of the tunings under a power cut.
-pub fn config(plan: &Plan) -> String {
-    config_for(plan, &Balancer::IN_IMAGE)
+/// The backends that carry clients.
+pub const BACKENDS: [&str; 2] = ["control-plane", "unchecked"];
+
+const SCRIPT_PATH: &str = "/etc/regent/leave-sick-servers.lua";
+const SCRIPT: &str = include_str!("haproxy/leave-sick-servers.lua");
+
+/// Returns the script that a node's haproxies load, if the node has one that does.
+pub(crate) fn script(plan: &Plan, node: &NodePlan) -> Option<PlannedFile> {
+    let is_loaded =
+        plan.tuning != Tuning::KubeadmDocs && (node.balances() || plan.gives_proxy_to(node));
+    is_loaded.then(|| PlannedFile::new(SCRIPT_PATH, SCRIPT.to_owned()))
 }
 
-/// Like [`config`], with this balancer's paths.
-pub(super) fn config_for(plan: &Plan, balancer: &Balancer) -> String {
-    match plan.tuning {
-        Tuning::Fast | Tuning::Fastest => fast(plan, balancer),
-        Tuning::KubeadmDocs => kubeadm_docs(plan, balancer),
+/// Renders a load balancer's `haproxy.cfg`. It lists every planned control-plane node from the start, so haproxy needs no
+/// reload while the cluster is created or when a worker is added.
+///
+/// All tunings use the same health check: `GET /readyz` over TLS, verified against the cluster's CA and the node's name.
+/// A TCP check would pass while etcd is down. `/healthz`, which kubeadm's guide uses, keeps passing while an API server
+/// shuts down. An unreachable node answers neither, so this choice does not affect a comparison of the tunings under a
+/// power cut.
+pub(super) fn of_balancer(plan: &Plan, node: &NodePlan) -> String {
+    let balancer = Balancer::of(node);
+    if plan.tuning == Tuning::KubeadmDocs {
+        return kubeadm_docs(plan, balancer);
     }
+    let ca = balancer.ca;
+    // A check's connection and handshake use `timeout connect`, not `timeout check` (`tcpcheck_eval_connect` in haproxy).
+    let checked = format!(
+        "    option log-health-checks
+    # A busy machine stalls for a second and more, and an etcd election holds /readyz as long.
+    timeout check 2s
+{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {ca} inter 2s fastinter 200ms downinter 500ms fall 3 rise 2
+{}",
+        servers(plan, |name| format!(" check-sni {name} verifyhost {name}"))
+    );
+    let instance = Instance {
+        socket: balancer.socket,
+        account: balancer.account,
+        bind: &bind(plan),
+        checked: &checked,
+        unchecked: &servers(plan, |_| String::new()),
+    };
+    instance.render(plan, node)
+}
+
+/// Renders the configuration of a node's own proxy. It has no checks of haproxy's: their handshakes would grow with nodes
+/// times masters.
+pub(super) fn of_node_proxy(plan: &Plan, node: &NodePlan, socket: &str) -> String {
+    let plain = servers(plan, |_| String::new());
+    let retries = 2 * plan.control_plane().count() - 1;
+    let unchecked = format!(
+        "    # Each server is tried twice, with a pause. client-go reconnects at once after a close, so a node that is cut off
+    # would otherwise spin.
+    retries {retries}
+    option redispatch 2
+{plain}"
+    );
+    let instance = Instance {
+        socket,
+        account: Balancer::ON_HOST.account,
+        bind: "# systemd holds this socket.\n    bind fd@3",
+        checked: &plain,
+        unchecked: &unchecked,
+    };
+    instance.render(plan, node)
 }
 
 /// The part that all tunings share. haproxy logs to its standard output, which is the journal.
-fn global(balancer: &Balancer) -> String {
-    let (socket, [user, group]) = (balancer.socket, balancer.account);
+fn global(socket: &str, [user, group]: [&str; 2]) -> String {
     format!(
         "global
     log stdout format raw daemon
@@ -60,89 +111,104 @@ const CHECK: &str = "    option httpchk
     http-check expect status 200
 ";
 
-/// Renders the tunings `fast` and `fastest`.
-///
-/// haproxy detects a silently dead node in three ways:
-///
-/// - A new connection waits for `timeout connect`, and then goes to another node.
-/// - The kernel closes an open connection after a second of unacknowledged data (`tcp-ut`), or through keepalives after
-///   a second of idleness. Otherwise the client would hang until its own timeout, because its peer, haproxy, is alive.
-///   `tcp-ut` is set on each server, because `default-server` does not pass it on (seen in 3.0.11).
-/// - Health checks remove the node for future connections: at most 500 ms, then 3 x 300 ms with 2 x 200 ms between.
-///
-/// Measured with haproxy 3.0.11 in network namespaces, at 20 new connections and 60 requests on open ones per second,
-/// cutting the link of one node of three, five times: at most the one connection in its handshake failed, after 2.1 s
-/// or less. Other new connections took 0.3 to 0.4 s. Open ones were closed after 1.4 s if busy, and within 2.1 s if
-/// idle.
-///
-/// `on-marked-down shutdown-sessions` is not used: haproxy 3.0.11 never closes the client side of a session that is
-/// killed while its server connection is being opened, which always happens under load. As a result, connections to a
-/// hanging API server on a live kernel stay open until the client gives up (45 s for Kubernetes' clients).
-///
-/// A check's connection and handshake use `timeout connect`, not `timeout check` (`tcpcheck_eval_connect` in haproxy
-/// 3.0). A longer timeout would detect a hanging API server later. If slow handshakes mark all servers down, the
-/// unchecked servers take the traffic.
-///
-/// haproxy reloads when a control-plane node is added or removed. The old process keeps its connections for at most an
-/// hour, because kubelets hold theirs for months and each process costs memory. Closing a connection fails its request
-/// in flight.
-fn fast(plan: &Plan, balancer: &Balancer) -> String {
-    let (global, bind, ca) = (global(balancer), bind(plan), balancer.ca);
-    let checked = servers(plan, |name| {
-        format!(" check-sni {name} verifyhost {name} tcp-ut 1s")
-    });
-    let unchecked = servers(plan, |_| " tcp-ut 1s".to_owned());
-    // One of the nodes' seconds. The kernel times keepalives by its ticks, which a slowdown leaves in real time.
-    let keepalive = plan.slowdown;
-    format!(
-        "{global}    # Connections of a process that a reload replaced end with it, at last.
+/// A haproxy with the tuning `fast` or `fastest`.
+struct Instance<'a> {
+    socket: &'a str,
+    account: [&'a str; 2],
+    bind: &'a str,
+    /// The settings and servers of the two [`BACKENDS`].
+    checked: &'a str,
+    unchecked: &'a str,
+}
+
+impl Instance<'_> {
+    /// No timer here closes a connection within seconds, because only [the script](SCRIPT) knows whether another server would
+    /// be better.
+    ///
+    /// haproxy reloads when a control-plane node is added or removed. The old process keeps its connections for at most an
+    /// hour, because kubelets hold theirs for months and each process costs memory.
+    fn render(&self, plan: &Plan, node: &NodePlan) -> String {
+        let Self {
+            bind,
+            checked,
+            unchecked,
+            ..
+        } = self;
+        let global = global(self.socket, self.account);
+        let directory = Utf8Path::new(self.socket).parent().unwrap_or("/".into());
+        let digest = Sha256::of(SCRIPT.as_bytes());
+        // Two of the nodes' seconds. The kernel times keepalives by its ticks, which a slowdown leaves in real time.
+        let keepalive = 2 * u32::from(plan.slowdown);
+        let probes = self.probes(plan, node, directory);
+        format!(
+            "{global}    # Connections of a process that a reload replaced end with it, at last.
     hard-stop-after 1h
+    # The script's tasks would wait for each other on several threads.
+    nbthread 1
+    tune.lua.log.stderr off
+    # A new script changes this file, and so causes a reload: {digest}
+    lua-load {SCRIPT_PATH} {directory}
 
 defaults
     mode tcp
-    log global
-    option tcplog
-    option dontlog-normal
-    option log-health-checks
-    # A node that lives accepts at once, also on a busy machine: its kernel does it. Until a dead one is marked down,
-    # each unlucky connection waits this long and is then sent to another.
+    # A node that lives accepts at once, also on a busy machine: its kernel does it. Until a dead one is noticed, each
+    # unlucky connection waits this long and is then sent to another.
     timeout connect 300ms
-    retries 2
     option redispatch 1
-    # With tcp-ut below: an idle connection to a silent node ends after one to two seconds.
+    # Ends idle connections to a node that has rebooted, or has been gone for 12 s with no other to take over.
     option srvtcpka
     srvtcpka-idle {keepalive}s
     srvtcpka-intvl {keepalive}s
-    srvtcpka-cnt 2
+    srvtcpka-cnt 5
     # Shorter ones cut idle watches and `kubectl exec`.
     timeout client 1h
     timeout server 1h
     timeout queue 1s
-    # For the answer to a check. A busy machine stalls for a second and more, and an etcd election holds /readyz as
-    # long; to take either for a death would make the outage that the check is there to prevent.
-    timeout check 2s
 
 frontend kubernetes
+    log global
+    option tcplog
+    option dontlog-normal
     {bind}
     use_backend unchecked if {{ nbsrv(control-plane) lt 1 }}
     default_backend control-plane
 
 backend control-plane
+    log global
     balance roundrobin
-{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {ca} inter 500ms fastinter 200ms downinter 500ms fall 3 rise 2
 {checked}
-# When no node is ready: an API server without quorum still answers cached reads, and errors come at once.
+# When no node is ready: an API server without quorum still answers cached reads.
 backend unchecked
     balance roundrobin
-{unchecked}"
-    )
+{unchecked}
+{probes}"
+        )
+    }
+
+    fn probes(&self, plan: &Plan, node: &NodePlan, directory: &Utf8Path) -> String {
+        let ([user, _], address) = (self.account, node.address);
+        let bind =
+            |name| format!("    bind unix@{directory}/{name}.probe name {name} mode 600 {user}\n");
+        let binds = String::from_iter(plan.control_plane().map(|node| bind(&node.name)));
+        let options = format!(" weight 0 ssl verify none source {address}:{PROBE_PORTS} tcp-ut 2s");
+        format!(
+            "# The script's connections, which a master that steps aside knows by their ports. They carry no secret, and clients
+# verify the server themselves.
+listen probes
+{binds}    retries 0
+    use-server %[so_name] if TRUE
+{}",
+            servers(plan, |_| options.clone())
+        )
+    }
 }
 
 /// The sample of kubeadm's high availability guide (`ha-considerations.md` in kubernetes/kubeadm): its timers and
 /// retries, haproxy's own defaults where it has none (a check every 2 s, down after 3), and nothing that ends open
 /// connections. Its HTTP timeouts are left out, they mean nothing in TCP mode.
 fn kubeadm_docs(plan: &Plan, balancer: &Balancer) -> String {
-    let (global, bind, ca) = (global(balancer), bind(plan), balancer.ca);
+    let global = global(balancer.socket, balancer.account);
+    let (bind, ca) = (bind(plan), balancer.ca);
     let checked = servers(plan, |name| format!(" check-sni {name} verifyhost {name}"));
     format!(
         "{global}

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::balancer::Balancer;
+use super::step_aside::YIELD_FILE;
 use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 /// An included file with the line `interface NAME`. Only the node knows that name.
@@ -14,7 +15,8 @@ pub const INTERFACE: &str = "/etc/keepalived/interface.conf";
 /// - A single load balancer owns the address. It has it 0.25 s after starting, and never releases it.
 /// - Several load balancers do not preempt each other. Adverts are sent every 0.2 s, and after three missed adverts
 ///   another node takes over, 0.65 s after the failure. A node releases the address at once if haproxy exits
-///   (`track_file`, which systemd writes), and after three failed checks (4 s) if haproxy hangs.
+///   (`track_file`, which systemd writes), after three failed checks (4 s) if haproxy hangs, and when it
+///   [steps aside](super::step_aside).
 /// - A single load balancer lists the second one's address as its peer, because keepalived uses multicast without
 ///   peers. Adding the second one then needs only a reload, which does not move the address.
 /// - After a partition two nodes hold the address. The one that yields sends a last advert, so that the other one announces
@@ -45,8 +47,8 @@ pub fn config(plan: &Plan, node: &NodePlan) -> String {
     let balancer = Balancer::of(node);
     let interface = balancer.interface;
     let (checks, tracked) = match alone {
-        true => (String::new(), ""),
-        false => (checks(balancer), TRACKED),
+        true => Default::default(),
+        false => checks(balancer, plan.lets_step_aside(node)),
     };
     format!(
         "global_defs {{
@@ -102,28 +104,41 @@ fn neighbour(node: &NodePlan) -> Ipv4Addr {
     })
 }
 
-fn checks(Balancer { ended, answers, .. }: &Balancer) -> String {
-    format!(
-        "
-track_file haproxy-ended {{
-    file {ended}
+/// Returns the definitions of the checks, and the lines that track them.
+fn checks(Balancer { ended, answers, .. }: &Balancer, steps_aside: bool) -> (String, String) {
+    let yielded = steps_aside.then_some(("stepped-aside", YIELD_FILE, 0));
+    let (mut files, mut tracked) = (String::new(), String::new());
+    for (name, file, at_start) in [("haproxy-ended", *ended, 1)].into_iter().chain(yielded) {
+        files += &format!(
+            "
+track_file {name} {{
+    file {file}
     weight 0
-    init_file 1
+    init_file {at_start}
 }}
-
+"
+        );
+        tracked += &format!(
+            "        {name}
+"
+        );
+    }
+    let definitions = format!(
+        "{files}
 vrrp_script haproxy-answers {{
     script {answers}
     interval 1
     fall 3
 }}
 "
-    )
-}
-
-const TRACKED: &str = "    track_file {
-        haproxy-ended
-    }
-    track_script {
+    );
+    let tracked = format!(
+        "    track_file {{
+{tracked}    }}
+    track_script {{
         haproxy-answers
-    }
-";
+    }}
+"
+    );
+    (definitions, tracked)
+}

@@ -5,7 +5,6 @@ pub mod backup;
 pub mod balancer;
 pub mod cni;
 pub mod etcd_weight;
-pub mod eviction;
 mod files;
 pub mod haproxy;
 pub mod keepalived;
@@ -14,6 +13,8 @@ pub mod kubelet;
 pub mod libvirt;
 pub mod network;
 pub mod node_clock;
+pub mod node_proxy;
+pub mod step_aside;
 
 pub use files::{FilesError, files};
 

@@ -13,6 +13,7 @@ use crate::config::{
 use crate::name::NodeName;
 use crate::plan::identifiers::{MacAddress, Uuid};
 use crate::plan::mounts::Mount;
+use crate::plan::render::node_proxy;
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -70,7 +71,7 @@ pub struct NodePlan {
     /// The server that it runs on, or `None` in a lab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineAddress>,
-    /// Whether the node is adopted. regent then generates no files for it.
+    /// Whether the node is adopted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
     /// How regent installs the node on its server. Lab nodes and adopted nodes have the default.
@@ -114,6 +115,16 @@ impl NodePlan {
         let mut labels = self.labels.clone();
         labels.retain(|key, _| kubelet_may_set(key));
         labels
+    }
+
+    /// Whether `up` writes this file on it.
+    pub fn has_file(&self, path: &str) -> bool {
+        self.files.iter().any(|file| file.path == path)
+    }
+
+    /// Whether it has [a proxy](node_proxy) for the API. A plan that an earlier release recorded has none.
+    pub fn has_proxy(&self) -> bool {
+        self.has_file(node_proxy::SOCKET[0])
     }
 
     /// Whether it runs an etcd member.

@@ -125,7 +125,7 @@ fn an_interrupted_change_can_be_undone() {
 
 const CONTROLLERS: &str = "etc/kubernetes/manifests/kube-controller-manager.yaml";
 const ETCD: &str = "etc/kubernetes/manifests/etcd.yaml";
-const EVICTION: &str = "etc/systemd/system/regent-evict.service";
+const WEIGHT: &str = "etc/systemd/system/regent-etcd-weight.service";
 
 /// Gives a lab's nodes the files that kubeadm would write for the default timers.
 fn write_default_timers(bench: &Bench) {
@@ -177,7 +177,7 @@ fn timers_change_both_ways_without_recreating_a_node() {
             let has = |node, path, text| bench.read(node, path).contains(text);
             assert_eq!(has("m1", ETCD, "--election-timeout=250"), !is_default);
             assert_eq!(has("m1", SCHEDULER, "lease-duration=5s"), !is_default);
-            assert_eq!(bench.disk("m1").join(EVICTION).exists(), !is_default);
+            assert_eq!(bench.disk("m1").join(WEIGHT).exists(), !is_default);
             assert_eq!(has("m1", CONTROLLERS, "grace-period=20s"), is_default);
             assert_eq!(has("w1", KUBELET, "nodeLease"), is_default);
             assert!(has("w1", KUBELET, "podPidsLimit: 7"));

@@ -106,13 +106,16 @@ impl Needs {
         }
     }
 
-    /// Adds parts for a node. An adopted node borrows from the Debian root, if there is one that it can run.
+    /// Adds parts for a node. An adopted node borrows from the Debian root, if there is one that it can run, but not
+    /// Debian's programs.
     fn add(&mut self, node: &NodePlan, parts: &[HostPart]) {
         let borrows = self.root && !node.kind().is_installed_by_regent();
-        if !(borrows && node.architecture == LOCAL) {
-            let own = parts.iter().map(|&part| (part, node.architecture));
-            self.parts.extend(own);
-        }
+        let borrows = borrows && node.architecture == LOCAL;
+        let is_own =
+            |part: &&HostPart| !borrows || matches!(part, HostPart::Tools | HostPart::Balancer);
+        let own = parts.iter().filter(is_own);
+        self.parts
+            .extend(own.map(|&part| (part, node.architecture)));
     }
 
     /// Returns the needs that `image` does not meet.

@@ -68,12 +68,13 @@ impl HostPart {
         let is_control_plane = kind.is_host() && node.role == NodeRole::ControlPlane;
         let runs_pods = installs && node.joins();
         let gets_images = runs_pods && plan.uses_store_images();
+        let has_proxy = kind.is_host() && node.has_proxy();
         let parts = [
             (Self::Kubernetes, runs_pods),
             (Self::Containerd, runs_pods),
             (Self::CniPlugins, runs_pods),
-            (Self::Tools, installs),
-            (Self::Balancer, installs && node.balances()),
+            (Self::Tools, installs || has_proxy),
+            (Self::Balancer, (installs && node.balances()) || has_proxy),
             (Self::Etcd, is_control_plane),
             (
                 Self::Backup,

@@ -211,3 +211,16 @@ fn what_pods_may_go_through() {
         silent_at_the_end(evidence, 8 * S - 1000);
     });
 }
+
+#[test]
+fn pods_that_use_their_nodes_proxy_may_lose_few_requests() {
+    let spoil = |evidence: &mut Evidence| {
+        time_out_each(evidence, Dependency::KubernetesService, 3, 0..4_000);
+    };
+    assert_eq!(sabotaged(spoil).verdict, Ruling::Pass);
+    fails_with("the limit is 2 %", |evidence| {
+        evidence.run.kubernetes_service_failures =
+            Some(regent_model::config::FailureShare::THROUGH_PROXY);
+        spoil(evidence);
+    });
+}

@@ -114,7 +114,7 @@ fn an_endless_outage_after_the_revert_needs_help() {
     assert_eq!(graded(lost), Grade::NeedsHelp);
     let verdict = judged(lost);
     let text = headline(&verdict);
-    assert_contains(&text, "new connections no end");
+    assert_contains(&text, "an outage with no end (new connections)");
     let figures = Figures::of(&verdict, Duration::ZERO).unwrap();
     assert_eq!(figures.outage_ms, None);
     let row = "new connections: outage              no end";

@@ -32,7 +32,7 @@ remove_installation() {
 		remove_regent_files "$REGENT_FILES"
 		rm -rf /run/regent-fault /run/regent/ssh-* /run/regent/authority /run/regent/patches /run/regent/*.yaml /run/regent/*.conf \
 			/run/regent/*.sh /run/regent/unit.* /run/regent/manifests.* /run/regent/backup.lock /run/regent-authorities.lock \
-			/run/regent-haproxy.ended /var/lib/systemd/timers/stamp-regent-*
+			/run/regent-haproxy.ended /run/regent-endpoint.yielded /var/lib/systemd/timers/stamp-regent-*
 		rmdir /run/regent 2>/dev/null || true
 		keep_edited_containerd_config
 		revert_files
@@ -53,7 +53,7 @@ remove_regent_files() (
 
 stop_services() {
 	systemctl stop regent-kubeadm.service 'regent-listen-*' 'regent-ready-*' 2>/dev/null || true
-	units=$({ entries file | sed -nE 's,.*/systemd/system/([^/@]*\.(service|timer))$,\1,p' && entries enabled; } | sed /^containerd/d)
+	units=$({ entries file | sed -nE 's,.*/systemd/system/([^/@]*\.(service|socket|timer))$,\1,p' && entries enabled; } | sed /^containerd/d)
 	for unit in $units; do systemctl disable --quiet --no-reload "$unit" 2>/dev/null || true; done
 	# One unit that is not loaded would fail the command, but not keep it from stopping the others.
 	# shellcheck disable=SC2086 # One word per unit.

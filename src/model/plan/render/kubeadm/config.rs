@@ -177,7 +177,7 @@ pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
     format!("--skip-phases=control-plane{addon}{kept} --ignore-preflight-errors={ignored}{patches}")
 }
 
-/// Returns the patch directory. An adopted node is already patched, and has no files from regent.
+/// Returns the patch directory. An adopted node is already patched, and has no patch files from regent.
 fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
     (!plan.patches.is_empty() && node.kind().is_installed_by_regent())
         .then_some(Patches { directory: PATCHES })
