@@ -27,7 +27,8 @@ pub async fn await_preconditions(site: &Site, timeout: Duration) -> Vec<String> 
             missing.join("; ")
         ));
     };
-    until_nothing_is_missing(|| observe(site), warn, timeout, PAUSE).await
+    let observe = || async { missing(health(site).await) };
+    until_nothing_is_missing(observe, warn, timeout, PAUSE).await
 }
 
 /// The failing checks, which may recover by themselves, and the modified nodes, which do not.
@@ -36,17 +37,19 @@ type Missing = (Vec<String>, Vec<String>);
 /// Returns everything that would make a run void. It waits only if nothing but the load balancers' check fails, because they
 /// keep a server that has just recovered on probation.
 pub(super) async fn failing(site: &Site) -> Vec<String> {
-    let (missing, changed) = observe(site).await;
-    if matches!(&missing[..], [only] if only.starts_with(CheckKind::LoadBalancer.name())) {
+    let (checks, changed) = health(site).await;
+    let failed = checks.iter().filter(|check| check.problem.is_some());
+    if failed.map(|check| check.kind).eq([CheckKind::LoadBalancer]) {
         return await_preconditions(site, PROBATION).await;
     }
+    let (missing, changed) = missing((checks, changed));
     [missing, changed].concat()
 }
 
-async fn observe(site: &Site) -> Missing {
+async fn health(site: &Site) -> (Vec<Check>, Vec<NodeName>) {
     match Kubernetes::connect(&site.kubeconfig()).await {
-        Ok(kubernetes) => missing(reconcile::health(site, &kubernetes).await),
-        Err(error) => (vec![format!("API: {}", chain(&error))], Vec::new()),
+        Ok(kubernetes) => reconcile::health(site, &kubernetes).await,
+        Err(error) => (vec![CheckKind::Api.result(Some(chain(&error)))], Vec::new()),
     }
 }
 

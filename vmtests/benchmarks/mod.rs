@@ -3,8 +3,8 @@
 pub mod busy_host;
 pub mod creation;
 pub mod failover;
-pub mod sick_master;
 pub mod size;
+pub mod unhealthy_master;
 
 /// The median of the values, with their range.
 pub struct Spread {

@@ -122,7 +122,7 @@ capabilities! {
         Matrix, Real, "A matrix of one cell";
         WholeMatrix, Real, "The built-in matrices";
         Gate, Real, "The regression gate and its false alarms";
-        SickMaster, Real, "Clients leave a master that is half alive", "In labs and on servers, all of them containers.";
+        UnhealthyMaster, Real, "Clients leave a master that is half alive", "In labs and on servers, all of them containers.";
         NodeProxy, Real, "A node keeps the API when its proxy fails", "No CNI plugin with NetworkPolicies has run beside the proxy.";
         Overload, Real, "An overloaded host causes no failover";
     }

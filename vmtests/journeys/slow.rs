@@ -141,7 +141,7 @@ pub fn release_checks() -> Vec<Journey> {
 }
 
 pub fn benchmarks() -> Vec<Journey> {
-    use benchmarks::{busy_host, creation, failover, sick_master, size};
+    use benchmarks::{busy_host, creation, failover, size, unhealthy_master};
     vec![
         journey! { "up", 5 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
@@ -155,13 +155,13 @@ pub fn benchmarks() -> Vec<Journey> {
             Fixture(basics::no_lab_runs_yet),
             Bench(failover::time_fastest_beside_fast).alone(),
         },
-        journey! { "sick-master", 55 minutes, Sequential,
+        journey! { "unhealthy-master", 55 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
-            Bench(sick_master::time_every_fault_beside_stock_kubeadm).alone(),
+            Bench(unhealthy_master::time_every_fault_beside_stock_kubeadm).alone(),
         },
         journey! { "idle-cost", 12 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
-            Bench(sick_master::measure_idle_cost).alone(),
+            Bench(unhealthy_master::measure_idle_cost).alone(),
         },
         journey! { "migrated", 20 minutes, Sequential,
             Fixture(existing::kubeadm_creates_a_cluster_with_a_shop),

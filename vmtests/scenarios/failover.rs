@@ -3,7 +3,7 @@
 use crate::harness::prelude::*;
 use crate::harness::regent::ssh_line;
 use crate::harness::verdicts::has;
-use crate::scenarios::sick_master::no_client_notices;
+use crate::scenarios::unhealthy_master::no_client_notices;
 
 /// Cuts the power of the etcd leader's node while clients read, write and watch. The controller on that server moves to
 /// another one within its budgets.

@@ -6,8 +6,8 @@ use regent_verify::Dependency;
 use crate::harness::prelude::*;
 use crate::harness::regent::ssh_line;
 use crate::scenarios::platform::IN_A_POD;
-use crate::scenarios::sick_master::no_client_notices;
 use crate::scenarios::tuning::no_server_was_left;
+use crate::scenarios::unhealthy_master::no_client_notices;
 
 /// One request, without a retry.
 const ASK: &str = "curl --silent --show-error --fail --insecure --max-time 5";

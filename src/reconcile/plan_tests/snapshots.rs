@@ -24,7 +24,7 @@ fn steps(plan: &Plan) -> Vec<String> {
 }
 
 /// The scripts that every plan copies without a change.
-const VERBATIM: [&str; 3] = ["leave-sick-servers.lua", "step-aside", "redirect"];
+const VERBATIM: [&str; 3] = ["leave-unhealthy-servers.lua", "step-aside", "redirect"];
 
 /// Returns a plan's summary and files as one text. Identical files appear once under all their paths, so that a
 /// reviewer reads `/etc/hosts` only once.

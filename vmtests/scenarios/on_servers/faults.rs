@@ -3,13 +3,13 @@
 use super::{SETTLED, survives, verify};
 use crate::harness::prelude::*;
 use crate::harness::servers::{SECOND, Servers};
-use crate::scenarios::sick_master::no_client_notices;
+use crate::scenarios::unhealthy_master::no_client_notices;
 
 /// The start of a shell command for a fault that reverts itself after 30 s.
 const BRIEFLY: &str = "REGENT_FAULT_LIMIT=30 regent";
 
 /// The hold outlasts the controllers' Leases.
-pub fn every_client_leaves_a_sick_leader(servers: &Servers) -> Result {
+pub fn every_client_leaves_an_unhealthy_leader(servers: &Servers) -> Result {
     for fault in [
         "power-cut",
         "component-pause --component kube-apiserver",

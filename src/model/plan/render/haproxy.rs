@@ -17,8 +17,8 @@ pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 /// The backends that carry clients.
 pub const BACKENDS: [&str; 2] = ["control-plane", "unchecked"];
 
-const SCRIPT_PATH: &str = "/etc/regent/leave-sick-servers.lua";
-const SCRIPT: &str = include_str!("haproxy/leave-sick-servers.lua");
+const SCRIPT_PATH: &str = "/etc/regent/leave-unhealthy-servers.lua";
+const SCRIPT: &str = include_str!("haproxy/leave-unhealthy-servers.lua");
 
 /// Returns the script that a node's haproxies load, if the node has one that does.
 pub(crate) fn script(plan: &Plan, node: &NodePlan) -> Option<PlannedFile> {

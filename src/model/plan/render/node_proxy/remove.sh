@@ -10,6 +10,6 @@ systemctl reset-failed 'regent-api-*' 'regent-step-aside*' 2>/dev/null || true
 rm -rf /etc/regent/api-proxy /etc/regent/step-aside /var/lib/regent/configured
 # A node that regent installed before it was adopted needs these for its load balancer and backups.
 [ -e /var/lib/regent-node/host.sh ] ||
-	rm -rf /opt/regent/bin /opt/regent/lib /opt/regent/libexec /opt/regent/loader /opt/regent/server-* /etc/regent/leave-sick-servers.lua
+	rm -rf /opt/regent/bin /opt/regent/lib /opt/regent/libexec /opt/regent/loader /opt/regent/server-* /etc/regent/leave-unhealthy-servers.lua
 rm "$0"
 rmdir /opt/regent /etc/regent /var/lib/regent 2>/dev/null || true

@@ -1,5 +1,5 @@
 -- Moves haproxy's clients off an API server that fails while another one works.
--- Usage: lua-load leave-sick-servers.lua DIRECTORY-OF-THE-PROBE-SOCKETS
+-- Usage: lua-load leave-unhealthy-servers.lua DIRECTORY-OF-THE-PROBE-SOCKETS
 --
 -- haproxy's own checks judge each server alone, so an etcd election or a stalled host would close every connection.
 -- They also cost a TLS handshake each. This keeps one connection to each server, and compares them round by round.

@@ -7,23 +7,28 @@ use regent_verify::{Budget, Ruling, Verdict};
 use super::creation::runs;
 use super::{Spread, compare};
 use crate::harness::prelude::*;
-use crate::scenarios::sick_master::FAULTS;
+use crate::scenarios::unhealthy_master::FAULTS;
 
 /// Injects each fault into etcd's leader, in turn in a stock cluster and in the default one. Prints the worst client's outage,
-/// and draws it in `evidence/sick-master/faults.svg`.
+/// and draws it in `evidence/unhealthy-master/faults.svg`.
 pub fn time_every_fault_beside_stock_kubeadm(lab: &Lab) -> Result {
     const FILES: [&str; 2] = ["loadBalancer: {tuning: kubeadm-docs}\n", ""];
     let mut outages: [[Vec<f64>; 2]; FAULTS.len()] = Default::default();
     for at in [0, 1].repeat(runs()) {
         lab.write(FILES[at])?;
         lab.run("up")?;
-        for ((_, fault), outages) in FAULTS.iter().zip(&mut outages) {
+        for ((name, fault), outages) in FAULTS.iter().zip(&mut outages) {
             // A machine that has lost power stays off for longer than client-go's 45 s. The other faults end sooner.
             let hold = if *fault == "power-cut" { 50 } else { 25 };
             let verdict = lab.verdict(&format!("verify --fault {fault} --hold {hold}"))?;
             let verdict: Verdict = serde_json::from_value(verdict)?;
             expect(verdict.verdict != Ruling::Void, verdict.reasons.join("; "))?;
-            outages[at].push(worst_ms(&verdict) / 1e3);
+            let seconds = worst_ms(&verdict) / 1e3;
+            println!(
+                "{name}, {}: {seconds:.2} s",
+                ["kubeadm-docs", "default"][at]
+            );
+            outages[at].push(seconds);
         }
         lab.down()?;
     }
