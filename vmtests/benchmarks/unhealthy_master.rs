@@ -10,7 +10,7 @@ use crate::harness::prelude::*;
 use crate::scenarios::unhealthy_master::FAULTS;
 
 /// Injects each fault into etcd's leader, in turn in a stock cluster and in the default one. Prints the worst client's outage,
-/// and draws it in `evidence/unhealthy-master/faults.svg`.
+/// and draws it in `evidence/master-faults/faults.svg`.
 pub fn time_every_fault_beside_stock_kubeadm(lab: &Lab) -> Result {
     const FILES: [&str; 2] = ["loadBalancer: {tuning: kubeadm-docs}\n", ""];
     let mut outages: [[Vec<f64>; 2]; FAULTS.len()] = Default::default();

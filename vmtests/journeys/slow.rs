@@ -155,7 +155,7 @@ pub fn benchmarks() -> Vec<Journey> {
             Fixture(basics::no_lab_runs_yet),
             Bench(failover::time_fastest_beside_fast).alone(),
         },
-        journey! { "unhealthy-master", 55 minutes, Sequential,
+        journey! { "master-faults", 55 minutes, Sequential,
             Fixture(basics::no_lab_runs_yet),
             Bench(unhealthy_master::time_every_fault_beside_stock_kubeadm).alone(),
         },
