@@ -85,6 +85,22 @@ local function explain_refusal(server)
     server.has_worked = server.has_worked and server.is_aside
 end
 
+-- The weight can change in any round. Probation lasts, so it also shows in haproxy's statistics, as DRAIN.
+local function use(server, gets_clients)
+    server.checked:set_weight(gets_clients and "1" or "0")
+    local drains = server.probation > 0 and not gets_clients
+    if drains and not server.drains then server.checked:set_drain() end
+    if server.drains and not drains then server.checked:set_ready() end
+    server.gets_clients, server.drains = gets_clients, drains
+end
+
+-- Sends new connections elsewhere before the round ends, unless no other server gets any.
+local function divert_from(server)
+    for _, other in ipairs(servers) do
+        if other ~= server and other.gets_clients then return use(server, false) end
+    end
+end
+
 -- Asks the server once per round. A new connection may lead to a process that is starting, so it must pass /readyz first.
 -- Go's HTTP server answers `OPTIONS *` itself, without authentication or an audit event.
 local function probe(server)
@@ -101,6 +117,7 @@ local function probe(server)
         else
             if socket then socket:close() end
             server.state, socket = "refused", nil
+            if server.rank >= READY then divert_from(server) end
             if server.missed > 0 and not server.is_aside and is_in_use(server) then explain_refusal(server) end
         end
     end
@@ -145,15 +162,6 @@ local function rank(server)
     return server.state ~= "silent" and round <= server.ready_in + ELECTION and INTERRUPTED or FAILING
 end
 
--- The weight can change in any round. Probation lasts, so it also shows in haproxy's statistics, as DRAIN.
-local function use(server, gets_clients)
-    server.checked:set_weight(gets_clients and "1" or "0")
-    local drains = server.probation > 0 and not gets_clients
-    if drains and not server.drains then server.checked:set_drain() end
-    if server.drains and not drains then server.checked:set_ready() end
-    server.drains = drains
-end
-
 local function judge()
     local best, trusted = FAILING, 0
     for _, server in ipairs(servers) do
@@ -191,6 +199,7 @@ core.register_task(function()
             unchecked = core.backends["unchecked"].servers[name],
             probe = "unix@" .. sockets .. "/" .. name .. ".probe",
             turns = core.queue(),
+            rank = FAILING,
             missed = 0,
             probation = 0,
             ready_in = -math.huge,

@@ -56,7 +56,7 @@ start_sensors() {
 		sensor request tick 2 file:///dev/null
 		return
 	fi
-	[ "$role" != stacked ] || sensor etcd_request quorum 5 "https://$own:2379/health?exclude=NOSPACE" --max-time 0.5 &
+	[ "$role" != stacked ] || sensor etcd_request quorum 5 "https://$own:2379/health?exclude=NOSPACE" --max-time 0.4 &
 	# One that shuts down ends its connections itself. It closes an anonymous client's HTTP/2 connection after each request.
 	sensor request ready 1 "https://$own:$port/readyz?exclude=shutdown" --max-time 3 --http1.1 --cacert "$pki/ca.crt" &
 	wait

@@ -22,7 +22,7 @@ find_relief() { :; }
 
 const ANSWER: &str = "quorum 0 200 0.003";
 const SLOW_ANSWER: &str = "quorum 0 200 0.17";
-const TIMEOUT: &str = "quorum 28 000 0.5";
+const TIMEOUT: &str = "quorum 28 000 0.4";
 const PULSE: &str = "pulse 0 200";
 
 /// Returns what a master with two peers does. Each event has the hundredths of a second since the last one.
