@@ -17,6 +17,7 @@ pub fn with_verdicts() -> Vec<Journey> {
             Fixture(basics::the_default_cluster_comes_up),
             Long(failover::failover_of_the_etcd_leader, Failover).alone(),
             Long(unhealthy_master::a_paused_etcd_costs_no_client_its_budget, UnhealthyMaster).alone(),
+            Long(unhealthy_master::a_short_fault_is_judged_on_enough_requests).alone(),
             Long(unhealthy_master::a_lossy_leader_hands_over).alone(),
             Long(unhealthy_master::a_stalling_leader_hands_over).alone(),
             Long(unhealthy_master::a_flapping_master_gets_no_clients).alone(),

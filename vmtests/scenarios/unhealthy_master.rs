@@ -58,6 +58,17 @@ pub fn every_fault_of_a_follower_passes(lab: &Lab) -> Result {
     faults.try_for_each(|(_, fault)| passes(lab, fault, "etcd-follower").map(drop))
 }
 
+/// A pod must have sent 50 requests before 2 % allows for the one that was in flight.
+pub fn a_short_fault_is_judged_on_enough_requests(lab: &Lab) -> Result {
+    let verdict = no_client_notices(lab, "verify --fault pause --target m3 --hold 2")?;
+    let fault = verdict.phases.fault.ok_or("no fault")?;
+    let watched = verdict.phases.end.since(fault);
+    expect(
+        watched >= 50 * Duration::from_millis(250),
+        format_args!("50 requests in {watched:?}"),
+    )
+}
+
 /// The API server stays up, and only its own node can tell what is wrong.
 pub fn a_paused_etcd_costs_no_client_its_budget(lab: &Lab) -> Result {
     passes(lab, "component-pause --component etcd", "etcd-leader").map(drop)

@@ -126,6 +126,7 @@ impl Run<'_> {
             self.phase(Phase::Settle);
             self.pause(self.scenario.settle).await;
         }
+        self.await_enough_requests().await;
     }
 
     /// The cluster's timers, as far as the chosen fault can start them.

@@ -9,6 +9,7 @@ use regent_model::plan::render::node_proxy::PODS_WAY;
 
 use super::Run;
 use crate::budget::{Budget, ms};
+use crate::in_cluster_probes::every;
 
 /// The limits on controllers, unless `cluster.yaml` has others.
 const CONTROLLERS: [(Budget, Duration); 3] = [
@@ -29,6 +30,20 @@ impl Run<'_> {
         let bypasses = join_all(nodes.iter().map(|node| self.bypasses_proxy(node))).await;
         if !nodes.is_empty() && !bypasses.contains(&true) {
             self.record.kubernetes_service_failures = Some(FailureShare::THROUGH_PROXY);
+        }
+    }
+
+    /// Keeps the load running after a short fault, until one lost request no longer exceeds the limit by itself. No cluster
+    /// can save the request that is in flight at the fault.
+    pub(super) async fn await_enough_requests(&self) {
+        let record = &self.record;
+        if let (Some(limit), Some(fault)) =
+            (record.kubernetes_service_failures, record.phases.fault)
+        {
+            // One more, because the last one may still be in flight at the end.
+            let needed = every(record.load).mul_f64(1.0 / limit.share() + 1.0);
+            let passed = self.recorder.clock.now().since(fault);
+            self.pause(needed.saturating_sub(passed)).await;
         }
     }
 
