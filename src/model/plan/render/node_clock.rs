@@ -23,5 +23,5 @@ pub(crate) fn kernel_arguments(slowdown: u8) -> String {
 
 /// Whether the node has the unit.
 pub fn runs_on(node: &NodePlan) -> bool {
-    node.files.iter().any(|file| file.path == PATH)
+    node.has_file(PATH)
 }
