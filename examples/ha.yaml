@@ -76,6 +76,8 @@ controlPlane:
   # adopted: {server1: root@192.0.2.11}
   # Run ordinary pods on these nodes too.
   # schedulable: true
+  # The nodes renew their certificates without regent. Adopted nodes do so only with this key.
+  # renewCertificates: true
   # Node labels, and taints in addition to kubeadm's control-plane taint.
   # labels: {disk: ssd}
   # nodeLabels: {m1: {ingress-ready: "true"}}
@@ -198,6 +200,9 @@ backup:
   # A directory on each control-plane node's own disk. The node cannot see a server's mounts.
   # Run `regent backup --out FILE` to store a backup elsewhere.
   # to: /var/lib/regent/backups
+  # An S3 bucket that gets them too. `regent up` takes the key from REGENT_S3_ACCESS_KEY_ID and REGENT_S3_SECRET_ACCESS_KEY.
+  # s3: https://s3.example.org/BUCKET/PREFIX
+  # s3Region: us-east-1
 
 # Labels on every object that `regent verify` creates, if an admission policy requires them.
 verify:

@@ -112,6 +112,9 @@ impl Comment<'_> {
             text += &line(&format!(
                 "Its API server certificate expires on {day}. `regent up` renews it in the last month."
             ));
+            text += &line(
+                "To let the nodes renew their certificates without regent, add `renewCertificates: true` under `controlPlane`.",
+            );
         }
         text.extend(self.notes.iter().map(|note| line(note)));
         text += "#\n";

@@ -256,6 +256,22 @@ impl Cluster {
         self.addresses.iter().filter_map(|one| one.parse().ok())
     }
 
+    /// The inspected node's address in the cluster.
+    pub fn own_address(&self) -> Option<Ipv4Addr> {
+        let listed = self
+            .nodes
+            .iter()
+            .filter_map(|node| node["status"]["addresses"].as_array());
+        let listed = Vec::from_iter(
+            listed
+                .flatten()
+                .filter_map(|it| it["address"].as_str()?.parse().ok()),
+        );
+        self.own_addresses()
+            .map(|it| it.addr())
+            .find(|it| listed.contains(it))
+    }
+
     fn static_pods_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a str> {
         let own = self.static_pods.iter().filter(move |(on, _)| on == node);
         own.map(|(_, pod)| pod.as_str())

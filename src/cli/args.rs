@@ -50,7 +50,7 @@ Examples:
 
 Exit codes:
   0    success
-  1    a verdict, a comparison, `probe`, `doctor --cluster` or `doctor --ssh` did not pass
+  1    a verdict, a comparison, `status`, `probe`, `doctor --cluster` or `doctor --ssh` did not pass
   2    wrong usage, or an invalid cluster.yaml
   3    this host lacks something
   4    an operation failed
@@ -195,6 +195,7 @@ pub enum Command {
     Logs(logs::Logs),
     Node(node::Node),
     Replace(replace::Replace),
+    Reboot(super::reboot::Reboot),
     Etcd(etcd::Etcd),
     Rotate(rotate::Rotate),
     Snapshot(snapshot::Snapshot),

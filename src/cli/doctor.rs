@@ -62,6 +62,11 @@ pub struct Doctor {
 }
 
 impl Doctor {
+    /// Whether it examines what `cluster.yaml` describes.
+    pub(super) fn reads_the_file(&self) -> bool {
+        self.ssh.is_empty() && !self.which.is_named()
+    }
+
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         if let Some(out) = &self.archive {
             support_archive::write_archive(&context.session(), out)?;

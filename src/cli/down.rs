@@ -27,7 +27,7 @@ Examples:
 pub struct Down {
     /// The lab to remove; the default is `name` in cluster.yaml
     #[arg(long, value_name = "CLUSTER")]
-    name: Option<ClusterName>,
+    pub(super) name: Option<ClusterName>,
     /// Nodes whose servers are permanently lost; regent does not contact them
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<NodeName>,

@@ -34,7 +34,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Maintain and recover",
-        &["replace", "rotate", "etcd", "backup", "restore", "snapshot"],
+        &[
+            "reboot", "replace", "rotate", "etcd", "backup", "restore", "snapshot",
+        ],
     ),
     ("Manage node images", &["store", "lock"]),
     (

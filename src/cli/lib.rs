@@ -36,6 +36,7 @@ mod plan;
 mod power;
 mod probe;
 mod prompt;
+mod reboot;
 mod rehearse;
 mod replace;
 mod report;

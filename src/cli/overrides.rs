@@ -28,6 +28,8 @@ enum Check {
     Peers,
     /// SSH, proxies and free space on the cluster's servers; each step still checks for itself
     Servers,
+    /// Whether cluster.yaml is based on the file that was applied to the servers last
+    History,
 }
 
 impl OverrideArgs {
@@ -39,6 +41,7 @@ impl OverrideArgs {
             Check::Tools => SkippableCheck::Tools,
             Check::Peers => SkippableCheck::Peers,
             Check::Servers => SkippableCheck::Servers,
+            Check::History => SkippableCheck::History,
         });
         Overrides {
             discard: self.discard_data.iter().cloned().collect(),

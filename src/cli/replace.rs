@@ -30,7 +30,7 @@ pub struct Replace {
 
     /// Run the preflight and show the steps, without changing anything
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 
     #[command(flatten)]
     preflight: OverrideArgs,

@@ -39,7 +39,7 @@ pub struct Restore {
 
     /// Show the steps, without changing anything
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 }
 
 /// The nodes whose etcd data the user gives up.
@@ -53,7 +53,7 @@ pub(super) struct AcceptDataLoss {
 /// The options that name a backup and its key.
 #[derive(Debug, Args)]
 pub(super) struct FromBackup {
-    /// Start etcd from this backup if no node has etcd data
+    /// Start etcd from this backup if no node has etcd data; `s3` is the newest in `backup.s3`, and `s3:NAME` another
     #[arg(long, value_name = "FILE", requires = "identity")]
     from: Option<Utf8PathBuf>,
 
@@ -64,11 +64,10 @@ pub(super) struct FromBackup {
 
 impl FromBackup {
     pub(super) fn source(&self) -> Option<BackupSource> {
-        Some(BackupSource {
-            from: self.from.clone()?,
-            identity: self.identity.clone()?,
-            known_by: None,
-        })
+        Some(BackupSource::new(
+            self.from.clone()?,
+            self.identity.clone()?,
+        ))
     }
 }
 

@@ -6,6 +6,7 @@ use camino::Utf8PathBuf;
 use clap::Parser;
 use regent_infra::host::directories::canonical;
 use regent_model::program;
+use regent_ops::shared::{self, Attachment, Need};
 use regent_store::image::LOCKED_VARIABLE;
 
 use super::args::{Cli, Command, Global, TWIN};
@@ -31,7 +32,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {
         Ok(context) => context,
         Err(failure) => return failure.report(json),
     };
-    let result = dispatch(cli.command, &context);
+    let result =
+        attach(&cli.command, &context).and_then(|_attached| dispatch(cli.command, &context));
     context.show.flush();
     match result {
         Ok(Outcome::Done) => 0,
@@ -78,6 +80,52 @@ fn context(global: Global, same_lab: &str) -> Result<Context, Failure> {
     Ok(context)
 }
 
+/// On servers, fetches the cluster's record, and takes its lock if the command changes the cluster.
+fn attach(command: &Command, context: &Context) -> Result<Attachment, Failure> {
+    let unless = |dry_run, need| if dry_run { Need::Read } else { need };
+    let need = match command {
+        Command::Up(command) => unless(command.dry_run, Need::Apply),
+        Command::Replace(command) => unless(command.dry_run, Need::Change),
+        Command::Reboot(command) => unless(command.dry_run, Need::Change),
+        Command::Restore(command) => unless(command.dry_run, Need::Change),
+        Command::Verify(_)
+        | Command::Load(_)
+        | Command::Node(_)
+        | Command::Etcd(_)
+        | Command::Rotate(_)
+        | Command::Backup(_)
+        | Command::Rollback(_)
+        | Command::Down(_) => Need::Change,
+        Command::Doctor(doctor) if doctor.reads_the_file() => Need::Read,
+        Command::Rehearse(_) | Command::Ssh(_) | Command::Logs(_) => Need::Read,
+        Command::Kubectl(_) | Command::Kubeconfig(_) | Command::Exec(_) => Need::Kubeconfig,
+        // The first two attach by themselves, and the others never contact a cluster.yaml's servers.
+        Command::Adopt(_)
+        | Command::Status(_)
+        | Command::Init(_)
+        | Command::Doctor(_)
+        | Command::Plan(_)
+        | Command::Report(_)
+        | Command::Probe(_)
+        | Command::Snapshot(_)
+        | Command::Stop(_)
+        | Command::Start(_)
+        | Command::List(_)
+        | Command::Store(_)
+        | Command::Lock(_)
+        | Command::Schema(_)
+        | Command::Completions(_)
+        | Command::Man(_) => {
+            return Ok(Attachment::default());
+        }
+    };
+    let named = match command {
+        Command::Down(down) => down.name.as_ref(),
+        _ => None,
+    };
+    Ok(shared::attach(&context.session(), need, named)?)
+}
+
 fn dispatch(command: Command, context: &Context) -> Result<Outcome, Failure> {
     match command {
         Command::Init(command) => command.run(context),
@@ -98,6 +146,7 @@ fn dispatch(command: Command, context: &Context) -> Result<Outcome, Failure> {
         Command::Logs(command) => command.run(context),
         Command::Node(command) => command.run(context),
         Command::Replace(command) => command.run(context),
+        Command::Reboot(command) => command.run(context),
         Command::Etcd(command) => command.run(context),
         Command::Rotate(command) => command.run(context),
         Command::Snapshot(command) => command.run(context),

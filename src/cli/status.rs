@@ -1,5 +1,7 @@
 //! `regent status`
 
+mod metrics;
+
 use clap::Args;
 use regent_infra::lab::ActiveFault;
 use regent_model::name::NodeName;
@@ -11,18 +13,28 @@ use regent_ops::{self as ops, Report};
 
 /// Show the nodes, the load balancer's backends and the etcd members
 ///
-/// A dead node or API server leaves gaps in the output; it is not an error.
+/// Exits with 1 if a health check fails. A dead node or API server leaves gaps in the output.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent status                        print a table
-  regent status --json | jq .nodes     print JSON")]
-pub struct Status {}
+  regent status --json | jq .nodes     print JSON
+  regent status --prometheus           print metrics")]
+pub struct Status {
+    /// Print metrics in Prometheus' text format; the exit code is then 0 for an unhealthy cluster too
+    #[arg(long, conflicts_with = "json")]
+    prometheus: bool,
+}
 
 impl Status {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let report = ops::status::run(&context.session())?;
-        context.done(&context.show.add_flags(&text(&report)), &report)
+        if self.prometheus {
+            context.print_raw(metrics::text(&report, jiff::Timestamp::now()).as_bytes())?;
+            return Ok(Outcome::Done);
+        }
+        context.print(&context.show.add_flags(&text(&report)), &report)?;
+        Ok(Outcome::of(report.healthy))
     }
 }
 
@@ -192,10 +204,13 @@ mod tests {
             ..ActiveFault::now("m1".parse().unwrap(), "pause", "regent node resume m1")
         };
         let report = Report {
+            cluster: "demo".parse().unwrap(),
+            healthy: true,
             status: reconcile::Status {
                 nodes: Vec::new(),
                 endpoint: None,
                 etcd: Default::default(),
+                etcd_summary: None,
                 checks: Vec::new(),
                 certificates: Vec::new(),
                 authorities: Vec::new(),

@@ -37,7 +37,7 @@ Examples:
 pub struct Up {
     /// Run the preflight and show the steps, without changing anything
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 
     #[command(flatten)]
     data_loss: AcceptDataLoss,

@@ -57,8 +57,8 @@ pub use inventory::{BlockedDrain, Confidence, DataKind, EvictionObstacle, Invent
 pub use inventory::{HOSTNAME, Risk, RiskKind, TemplateCache};
 pub use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{
-    authority, check_kubeconfig, client_certificate_has_expired, read_complete_kubeconfig,
-    trusted_ca,
+    authority, ca_and_expiry, check_kubeconfig, client_certificate_has_expired,
+    read_complete_kubeconfig, trusted_ca,
 };
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;

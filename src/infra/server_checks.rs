@@ -20,7 +20,7 @@ pub use interface::Interface;
 pub use look::{InspectedServers, InspectionError, LOG_IN, inspect_nodes, inspect_servers};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
-pub use reached::{answers, check_login, host_name};
+pub use reached::{answers, check_login, host_name, installed_node};
 pub use ssh_session::run;
 pub use virtual_ip::{is_taken, unreached_holders};
 

@@ -4,7 +4,7 @@ pub mod format;
 pub mod text;
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -125,12 +125,27 @@ pub fn write_json<T: Serialize>(path: &Utf8Path, value: &T) -> io::Result<()> {
 /// Writes a file atomically and durably: writes and syncs a temporary file, renames it, and syncs the directory. The
 /// mode ignores the umask.
 pub fn write_whole(path: &Utf8Path, content: &[u8], mode: u32) -> io::Result<()> {
+    copy_whole(path, content, mode)
+}
+
+/// Creates a file without a name for more data than fits in memory. `/tmp` may itself be in memory.
+pub fn spool() -> io::Result<File> {
+    tempfile::tempfile_in(spool_directory())
+}
+
+/// The directory of [`spool`].
+pub fn spool_directory() -> Utf8PathBuf {
+    std::env::var("TMPDIR").map_or_else(|_| "/var/tmp".into(), Into::into)
+}
+
+/// [`write_whole`] for a stream.
+pub fn copy_whole(path: &Utf8Path, mut content: impl io::Read, mode: u32) -> io::Result<()> {
     let directory = directory(path);
     let mut file = tempfile::Builder::new()
         .prefix(PARTIAL)
         .permissions(Permissions::from_mode(0o600))
         .tempfile_in(directory)?;
-    file.write_all(content)?;
+    io::copy(&mut content, &mut file)?;
     file.as_file()
         .set_permissions(Permissions::from_mode(mode))?;
     file.as_file().sync_all()?;

@@ -67,6 +67,7 @@ pub fn run(session: &Session, options: Options) -> Result<Adopted, CommandError>
     let (through, cluster, inventory) = session.wait(INTERRUPTED, inspect(options))??;
     let directory = format!("{}-patches", file.file_stem().unwrap_or_default());
     let description = cluster.describe(&through, &inventory, name.as_ref(), &directory)?;
+    take_back::fetch_record(session, &cluster, &through)?;
     let is_edited = file.is_file() && !has_content(file, &description.text);
     if is_edited && let Some(adopted) = take_back::run(session, &cluster, name.as_ref())? {
         return Ok(adopted);

@@ -8,7 +8,7 @@ use regent_model::file;
 use regent_model::name::NodeName;
 use regent_model::program;
 use regent_reconcile::assembled::{self, Assembled};
-use regent_reconcile::{self as reconcile, Backup};
+use regent_reconcile::{self as reconcile, Backup, Spooled, offsite};
 use regent_store::image::HostPart;
 
 use super::{CommandError, LockMode, Opened, Session, on_own_thread};
@@ -39,6 +39,8 @@ pub enum BackupFailure {
         "cannot ask etcd for a snapshot: the control-plane nodes have neither curl nor etcdctl"
     )]
     NoEtcdClient,
+    #[error("wrote {file}, but cannot upload it: {why}")]
+    NotUploaded { file: Utf8PathBuf, why: String },
     #[error("wrote {file}, but this regent cannot restore it: {node} runs Kubernetes {version}")]
     NotRestorable {
         file: Utf8PathBuf,
@@ -111,6 +113,12 @@ fn assemble(
         None if may_write && can_borrow => return make_on_node(session, opened, out),
         None => return Err(BackupFailure::NoEtcdClient.into()),
     };
+    if plan.s3.is_some() && made.obstacle.is_none() {
+        let (backup, path) = (made.backup.clone(), file.clone());
+        let upload = move || offsite::upload(&plan, &path, &backup);
+        let uploaded = session.blocking(&format!("{file} is complete"), upload)?;
+        uploaded.map_err(|error| not_uploaded_error(&file, &error))?;
+    }
     let obstacle = obstacle(&opened, &made);
     match (&obstacle, buildable(&made.backup.kubernetes)) {
         (Some(why), _) => session.events.warn(format!(
@@ -122,7 +130,7 @@ fn assemble(
     }
     Ok(Saved {
         file,
-        bytes: made.content.len() as u64,
+        bytes: made.content.size(),
         node: made.node,
         backup: made.backup,
         is_kept,
@@ -167,11 +175,17 @@ fn make_on_node(
     }
     session.ensure_parts(&mut opened, &[HostPart::Backup])?;
     let planned = opened.plan.kubernetes;
-    let (node, backup, content) = session.on_opened(opened, async |site| {
+    let (node, backup, content, file) = session.on_opened(opened, async |site| {
         let made = session.or_interrupt(INTERRUPTED, reconcile::back_up(&site));
-        Ok::<_, CommandError>(made.await??)
+        let (node, backup, content) = made.await??;
+        let file = write(out, &backup, &content)?;
+        let upload = offsite::upload_from(&site, &node, &backup.path);
+        let uploaded = session
+            .or_interrupt(&format!("{file} is complete"), upload)
+            .await?;
+        uploaded.map_err(|error| not_uploaded_error(&file, &error))?;
+        Ok::<_, CommandError>((node, backup, content, file))
     })?;
-    let file = write(out, &backup, &content)?;
     let version = buildable(&backup.kubernetes).map_err(|reason| BackupFailure::NotRestorable {
         file: file.clone(),
         node: node.clone(),
@@ -181,7 +195,7 @@ fn make_on_node(
     warn_of_version(session, (&node, &file), version, planned);
     Ok(Saved {
         file,
-        bytes: content.len() as u64,
+        bytes: content.size(),
         node,
         backup,
         is_kept: true,
@@ -189,13 +203,18 @@ fn make_on_node(
     })
 }
 
+fn not_uploaded_error(file: &Utf8PathBuf, error: &dyn std::error::Error) -> BackupFailure {
+    let (file, why) = (file.clone(), chain(error));
+    BackupFailure::NotUploaded { file, why }
+}
+
 fn write(
     out: Option<Utf8PathBuf>,
     backup: &Backup,
-    content: &[u8],
+    content: &Spooled,
 ) -> Result<Utf8PathBuf, CommandError> {
     let file = out.unwrap_or_else(|| backup.path.file_name().unwrap_or("backup.age").into());
-    file::write_whole(&file, content, 0o600).map_err(CommandError::cannot_write(&file))?;
+    file::copy_whole(&file, content.reader(), 0o600).map_err(CommandError::cannot_write(&file))?;
     Ok(file)
 }
 

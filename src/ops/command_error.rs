@@ -106,6 +106,8 @@ pub enum CommandError {
 
     // Errors of single use cases.
     #[error(transparent)]
+    Offsite(#[from] regent_reconcile::offsite::OffsiteError),
+    #[error(transparent)]
     Up(#[from] UpError),
     #[error(transparent)]
     LostServer(#[from] LostServerError),

@@ -194,6 +194,11 @@ pub(super) fn applied_paths(paths: &LabPaths) -> impl Iterator<Item = Utf8PathBu
     places.map(|place| place.path)
 }
 
+/// The hash of the file that this machine applied to a lab last.
+pub(super) fn last_applied_hash(paths: &LabPaths) -> Option<String> {
+    Some(AppliedFiles::read(paths).ok()??.sha256)
+}
+
 impl Session<'_> {
     /// Fails if a cluster of the file's `name` exists, or its twin in a command on the twin, and is not the file's.
     pub(super) fn require_own_cluster(&self, name: &ClusterName) -> Result<(), CommandError> {

@@ -4,7 +4,8 @@
 //! `CommandError`. It never prints.
 //!
 //! Most commands work on the lab's record and need only the name from `cluster.yaml`. A command that changes a cluster
-//! holds the lab's lock from start to end; a command that only reads takes no lock.
+//! holds the lab's lock from start to end; a command that only reads takes no lock. On servers, the caller first
+//! [attaches](shared::attach) to the record and the lock that the cluster holds.
 
 mod addons;
 pub mod adopt;
@@ -41,6 +42,7 @@ pub mod plan;
 pub mod power;
 pub mod probe;
 pub mod programs;
+pub mod reboot;
 pub mod referenced_files;
 pub mod rehearse;
 pub mod replace;
@@ -49,6 +51,7 @@ pub mod rollback;
 pub mod rotate;
 mod servers;
 mod session;
+pub mod shared;
 pub mod snapshot;
 pub mod status;
 pub mod store;

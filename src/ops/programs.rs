@@ -12,6 +12,7 @@ use regent_model::file::write_whole;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodeKind, NodePlan};
 use regent_model::program;
+use regent_store::image::{HostPart, NodeImage};
 
 use super::kubeconfig::warn_if_expired;
 use super::{CommandError, LockMode, Session, admin_kubeconfig, resolve_node};
@@ -46,11 +47,20 @@ pub fn exec(session: &Session, program: &str) -> Result<Program, CommandError> {
 /// The kubectl of the nodes' image, or the host's if the cluster was only adopted.
 pub fn kubectl(session: &Session) -> Result<Program, CommandError> {
     let opened = session.open(LockMode::Look)?;
-    let image = opened.record.image.as_ref();
-    let kubectl = image.and_then(|image| image.program("kubectl", Architecture::Amd64).ok());
-    let kubectl = kubectl
-        .or_else(|| program::find("kubectl"))
-        .ok_or(CommandError::NoKubectl)?;
+    let kubectl_of = |image: &NodeImage| image.program("kubectl", Architecture::Amd64);
+    let own = opened
+        .record
+        .image
+        .as_ref()
+        .and_then(|it| kubectl_of(it).ok());
+    let kubectl = match own.or_else(|| program::find("kubectl")) {
+        Some(kubectl) => kubectl,
+        // Another operator's machine has installed the nodes.
+        None if opened.plan.installs_hosts() => {
+            kubectl_of(&session.part_for_this_machine(&opened, HostPart::Kubernetes)?)?
+        }
+        None => return Err(CommandError::NoKubectl),
+    };
     admin_kubeconfig(opened.lab.paths())?;
     warn_if_expired(session, opened.lab.paths());
     let command = opened.lab.command(kubectl.as_str());

@@ -96,7 +96,7 @@ pub fn run<T: Send>(
         _ => None,
     };
     if let Some(backup) = &mut request.backup {
-        backup.check()?;
+        backup.fetch(session)?;
         // The backup must be of the real cluster, not of the twin.
         backup.known_by = Some(paths.kubeconfig());
     }

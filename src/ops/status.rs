@@ -5,15 +5,19 @@ use regent_infra::lab::{AccessStatus, ActiveFault, Record};
 use regent_infra::site::Site;
 use regent_model::config::Source;
 use regent_model::event::chain;
+use regent_model::name::ClusterName;
 use regent_reconcile::{self as reconcile, Status};
 use serde::Serialize;
 
-use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, shared};
 
 /// The status of a cluster.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
+    pub cluster: ClusterName,
+    /// Whether every check passes.
+    pub healthy: bool,
     /// The observed state.
     #[serde(flatten)]
     pub status: Status,
@@ -32,13 +36,17 @@ pub struct Report {
 
 /// The status of the session's cluster.
 pub fn run(session: &Session) -> Result<Report, CommandError> {
+    let holder = shared::attach(session, shared::Need::Read, None)?.holder;
     let (opened, differs) = session.open_quietly(LockMode::Look)?;
     let record = opened.record.clone();
-    session.on_opened(opened, async |site| {
+    let mut report = session.on_opened(opened, async |site| {
         session
             .or_interrupt(NOTHING_CHANGED, report(&site, &record, differs))
             .await
-    })
+    })?;
+    let running = holder.map(|holder| format!("the cluster is locked by {holder}"));
+    report.operation = running.or(report.operation);
+    Ok(report)
 }
 
 /// Observes the cluster, omitting the parts that do not answer in time. Must run on the lab's runtime.
@@ -59,6 +67,8 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
         }
     }
     Report {
+        cluster: site.plan.cluster.clone(),
+        healthy: status.is_healthy(),
         status,
         faults: record.faults.clone(),
         operation: operation(record),
@@ -70,7 +80,12 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
 
 /// Describes the recorded operation, quoting its command line as it was typed.
 fn operation(record: &Record) -> Option<String> {
-    let operation = record.operation.as_ref()?;
+    let Some(operation) = &record.operation else {
+        let (node, _) = record.rebooting.as_ref()?.current.as_ref()?;
+        return Some(format!(
+            "the reboot of {node} has not finished; if it was interrupted, run `regent reboot` with the same arguments"
+        ));
+    };
     let since = operation.since.strftime("%F %T UTC");
     Some(match operation.is_running() {
         true => format!("{} has been running since {since}", operation.what),

@@ -1,10 +1,13 @@
 //! `regent up`: checks the host, the servers and the change, builds the image, and reconciles the cluster.
 
+mod backup_record;
 mod checks;
 mod conversion;
 mod driver;
+mod history;
 mod host;
 mod lost_servers;
+mod moved_servers;
 
 use std::sync::Arc;
 
@@ -13,12 +16,13 @@ use camino::Utf8PathBuf;
 use conversion::Conversions;
 pub use host::HostSetup;
 pub use lost_servers::LostServerError;
+use moved_servers::Moved;
 
 use regent_infra::lab::access::{self, AccessStatus};
 use regent_infra::lab::egress::HostProxy;
 use regent_infra::lab::{Lab, LabPaths, Record};
 use regent_infra::provider::Capabilities;
-use regent_infra::site::Overrides;
+use regent_infra::site::{Overrides, SkippableCheck};
 use regent_model::config::{Connect, DriverChoice, DriverDecision, KubernetesVersion, Machine};
 use regent_model::name::NodeName;
 use regent_model::plan::Plan;
@@ -72,6 +76,18 @@ pub enum Outcome {
 pub enum UpError {
     #[error("{0} is not a regular file, and can be read only once")]
     NotAFile(Utf8PathBuf),
+    /// The file may be older than the last one, and has these `changes`.
+    #[error(
+        "{file} may be older than the cluster: {by} applied another on {}, which is not in this file's git history. `up` would change {}",
+        at.strftime("%F at %T UTC"),
+        changes.join(", ")
+    )]
+    OldFile {
+        file: Utf8PathBuf,
+        by: String,
+        at: jiff::Timestamp,
+        changes: Vec<String>,
+    },
     /// This host lacks something that the lab needs.
     #[error("{what}")]
     Host {
@@ -91,8 +107,18 @@ pub enum UpError {
 }
 
 /// Makes the cluster match `cluster.yaml`, or previews that. The calling thread ends up in the lab's network.
-pub fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
-    let up = Up::prepare(session, options)?;
+pub fn run(session: &Session, mut options: Options) -> Result<Outcome, CommandError> {
+    if let Some(backup) = &mut options.backup {
+        session.require_consent(session.head()?.changes)?;
+        backup.fetch(session)?;
+        backup_record::take(session, backup)?;
+    }
+    let moved = moved_servers::find(session)?;
+    moved_servers::require_quorum(session, &moved)?;
+    if options.dry_run && !moved.is_empty() {
+        return Ok(Outcome::Preview(moved_servers::preview(&moved)));
+    }
+    let up = Up::prepare(session, options, moved)?;
     if let Some(outcome) = up.exit_early_if_unchanged()? {
         return Ok(outcome);
     }
@@ -124,19 +150,31 @@ struct Up<'a> {
 
 impl<'a> Up<'a> {
     /// Reads the file. If the cluster is this user's, records new SSH settings and lost servers.
-    fn prepare(session: &'a Session<'a>, options: Options) -> Result<Self, CommandError> {
+    fn prepare(
+        session: &'a Session<'a>,
+        mut options: Options,
+        moved: Vec<Moved>,
+    ) -> Result<Self, CommandError> {
+        options
+            .lost_servers
+            .extend(moved.iter().map(|it| it.node.clone()));
         let (file, is_new) = read_file(session, &options)?;
         let paths = session.paths(&file.plan.cluster);
         session.frontend.file_warnings(&file.warnings);
         session.require_own_lab(&file.plan.cluster)?;
         ownership::require_root_for(&file.plan)?;
+        // A backup's record is older than any file.
+        if options.backup.is_none() && !options.overrides.skip.contains(&SkippableCheck::History) {
+            history::require_current_file(session, &paths, &file.plan)?;
+        }
         if !options.dry_run {
             servers::record_ssh_settings(session, &paths, &file.plan)?;
         }
         let conversions = Conversions::new(&paths, file.plan, file.converted)?;
         let plan = conversions.before();
         let given_up = known_nodes(&plan, options.accept_data_loss)?;
-        let forgotten = lost_servers::forget(session, &paths, &plan, options.lost_servers)?;
+        let forgotten = lost_servers::forget(session, &paths, &plan, options.lost_servers, &moved)?;
+        moved_servers::uninstall(session, &paths, moved)?;
         lost_servers::require_replaced_to_answer(session, &paths, &plan)?;
         Ok(Self {
             session,
@@ -164,6 +202,7 @@ impl<'a> Up<'a> {
             Screened::Proceed => Ok(None),
             Screened::Unchanged => {
                 self.session.note_applied_file(&self.paths)?;
+                history::record(self.session, &self.paths)?;
                 self.grant_access(false).map(Some)
             }
             Screened::Refused(refusals) if self.dry_run => Ok(Some(Outcome::Preview(Preview {
@@ -259,9 +298,6 @@ fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool)
     };
     let file = session.read_file_naming(&Machine::default(), naming)?;
     session.require_consent(file.changes)?;
-    if let Some(backup) = &options.backup {
-        backup.check()?;
-    }
     if session.paths(&file.plan.cluster).root().exists() {
         // A running lab already has its memory.
         return Ok((file, false));
@@ -315,6 +351,9 @@ pub fn apply(
         })??
     };
     session.note_applied_file(paths)?;
+    if plan.connect == Connect::Machines {
+        history::record(session, paths)?;
+    }
     HostProxy::record(paths, &plan, &session.events)?;
     let parts = image.parts.clone();
     session.on_lab(Arc::new(lab), plan, parts, async |mut site| {

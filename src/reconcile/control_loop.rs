@@ -12,7 +12,7 @@ use crate::actions::dispatch::Reconciler;
 use crate::actions::{node_settings, outside_dns, server_defaults};
 use crate::error::refuse;
 use crate::observe::state::{ObservedState, ReconcileProgress};
-use crate::operations::backup::history;
+use crate::operations::backup::{history, offsite};
 use crate::operations::{adopted, upgrade};
 use crate::planner::decide;
 use crate::{Action, ReconcileError, confirm_traffic, lab_services};
@@ -141,6 +141,10 @@ pub(super) async fn reconcile_to_plan(run: &Reconciler<'_>) -> Result<Outcome, R
         changed => changed,
     };
     let outcome = match Box::pin(server_defaults::ensure(run)).await? {
+        Outcome::Unchanged => outcome,
+        changed => changed,
+    };
+    let outcome = match Box::pin(offsite::share_key(site, recorded.as_ref())).await? {
         Outcome::Unchanged => outcome,
         changed => changed,
     };

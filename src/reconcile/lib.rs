@@ -23,6 +23,7 @@ mod peers;
 mod plan_tests;
 mod planner;
 pub mod preflight;
+mod spooled;
 mod startup_error;
 
 pub use actions::connectivity::Link;
@@ -44,11 +45,12 @@ pub use observe::state::{
 };
 pub use observe::{ObserveTimeouts, observe};
 pub use operations::adopted::adopt;
-pub use operations::backup::assembled;
-pub use operations::backup::{Backup, BackupError, OpenedBackup, back_up};
+pub use operations::backup::{Archive, Backup, BackupError, OpenedBackup, back_up};
+pub use operations::backup::{assembled, offsite};
 pub use operations::confirm::{confirm, confirm_traffic};
 pub use operations::defrag::{Defragmented, defragment};
 pub use operations::preview::{Preview, preview};
+pub use operations::reboot::{Reboot, preview_reboot, reboot};
 pub use operations::replace::preview_replace;
 pub use operations::replace::replace;
 pub use operations::rolling::check_before_build;
@@ -57,7 +59,10 @@ pub use operations::rotate::{
     Authorities, Rotated, SigningKeyRotation, require_complete_record, rotate_authorities,
     rotate_secrets_key, rotate_service_account_key,
 };
-pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
+pub use operations::status::{
+    Backups, Endpoint, EtcdSummary, Expiry, NodeStatus, Status, has_quorum, status,
+};
 pub use operations::user_kubeconfig::{ADMINISTRATORS, kubeconfig};
 pub use planner::{Action, Next, Refusal, next, steps};
+pub use spooled::Spooled;
 pub use startup_error::startup_error;

@@ -137,7 +137,8 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
         // An adopted node may have joined another cluster.
         false => {
             facts.has_joined(node)
-                && (node.has_proxy() || facts.shows(node, |guest| guest.has_removable_proxy))
+                && (!node.files.is_empty()
+                    || facts.shows(node, |guest| guest.has_removable_services))
         }
     };
     for node in facts.nodes().filter(|node| has_files(node)) {

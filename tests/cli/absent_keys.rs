@@ -61,7 +61,7 @@ fn a_new_cluster_has_host_nodes_and_an_existing_one_keeps_its_containers() {
 }
 
 #[test]
-fn a_file_that_asks_for_a_new_container_node_is_refused_before_any_server_is_contacted() {
+fn a_file_that_asks_for_a_new_container_node_is_refused_before_any_server_is_touched() {
     let cluster = StoredCluster::new(CONTAINER_NODES);
     printed(
         &cluster,

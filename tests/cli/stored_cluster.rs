@@ -14,9 +14,13 @@ pub(crate) const HOST_NODES: &str = "97d9e291/host";
 pub(crate) const CONTAINER_NODES: &str = "servers";
 pub(crate) const ADOPTED: &str = "adopted";
 
-/// `ssh -G` only prints the configuration.
-const SSH: &str =
-    "#!/bin/sh\ncase \" $* \" in *' -G '*) exit ;; esac\ntouch \"$0-was-called\"\nexit 255\n";
+/// `ssh -G` only prints the configuration. A command's first login to a server is for reading the cluster's record.
+const SSH: &str = r#"#!/bin/sh
+case " $* " in *' -G '*) exit ;; esac
+server=$(echo "$*" | grep -oE '([0-9]+\.){3}[0-9]+' | head -n 1)
+mkdir "$0-$PPID-$server" 2>/dev/null || touch "$0-was-called"
+exit 255
+"#;
 
 pub(crate) struct StoredCluster {
     root: tempfile::TempDir,
@@ -91,6 +95,7 @@ impl StoredCluster {
         self.path(&record).exists()
     }
 
+    /// Whether a command has wanted more of a server than the record.
     pub(crate) fn was_contacted(&self) -> bool {
         self.path("bin/ssh-was-called").exists()
     }

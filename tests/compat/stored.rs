@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use regent_infra::lab::{Record, Secrets};
 use regent_model::config::Connect;
 use regent_model::plan::Plan;
-use regent_reconcile::{self, BackupError, OpenedBackup};
+use regent_reconcile::{self, Archive, BackupError, OpenedBackup};
 use regent_store::image::Lock;
 use regent_store::image::Pins;
 use regent_verify::{self, Baseline, Evidence, Grade, Matrix, Seen, Verdict};
@@ -121,7 +121,8 @@ fn backup(name: &str, plan: &Plan) -> Result<OpenedBackup, BackupError> {
     fs::create_dir_all(age.parent().unwrap()).unwrap();
     fs::write(&age, "#!/bin/sh\nexec gzip -d\n").unwrap();
     fs::set_permissions(&age, fs::Permissions::from_mode(0o755)).unwrap();
-    let opened = OpenedBackup::open(&fixture(name), &age, &age, plan, None)?;
+    let archive = Archive::decrypt(&fixture(name), &age, &age)?;
+    let opened = OpenedBackup::open(&fixture(name), &archive, plan, None)?;
     opened.check_version(&fixture(name), plan)?;
     Ok(opened)
 }

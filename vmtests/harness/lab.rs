@@ -116,14 +116,14 @@ impl Lab {
 
     /// Returns a field of a node in `status`.
     pub fn status_of(&self, node: &str, field: &str) -> Result<serde_json::Value> {
-        let status = self.json("status")?;
+        let status = self.status()?;
         let mut nodes = status["nodes"].as_array().into_iter().flatten();
         Ok(nodes.find(|it| it["name"] == node).ok_or("no such node")?[field].clone())
     }
 
     /// Returns the node of etcd's leader, if there is one now.
     pub fn current_leader(&self) -> Result<Option<String>> {
-        let status = self.json("status")?;
+        let status = self.status()?;
         let mut nodes = status["nodes"].as_array().into_iter().flatten();
         let leader = nodes.find(|node| node["etcd"] == "leader");
         Ok(leader

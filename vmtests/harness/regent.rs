@@ -204,10 +204,25 @@ pub trait Regent {
         equal(&self.json("up")?["up"], "changed")
     }
 
+    /// Runs `status` with these flags, and requires the exit code 1 exactly if a check fails. Returns its output.
+    #[track_caller]
+    fn status_with(&self, flags: &str) -> Result<String> {
+        let output = self.output(&format!("status {flags}"))?;
+        let text = String::from_utf8(output.stdout.clone())?;
+        let fails = text.contains("\nmissing  ") || text.contains(r#""missing":""#);
+        expect(output.status.code() == Some(fails.into()), printed(&output)).map(|()| text)
+    }
+
+    /// The result of `status --json`.
+    #[track_caller]
+    fn status(&self) -> Result<Value> {
+        last_line(&self.status_with("--json")?)
+    }
+
     /// Waits until every check of `status` passes.
     fn is_healthy(&self) -> Result {
         eventually_within(RECOVERED, || {
-            let status = self.json("status")?;
+            let status = self.status()?;
             let checks = status["checks"].as_array().ok_or("no checks")?;
             let is_healthy =
                 !checks.is_empty() && checks.iter().all(|check| check["missing"].is_null());

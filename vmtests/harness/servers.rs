@@ -11,6 +11,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent_model::config::layout::CLUSTER_RECORD;
 use regent_testing::registry::{Registry, in_network};
 
 use self::upstream::Release;
@@ -142,6 +143,12 @@ impl Servers {
         self.rack.on(self.server(server), script)
     }
 
+    /// Copies a program of this machine into a server's `/usr/local/bin`.
+    pub fn install(&self, server: usize, program: &str) -> Result {
+        self.rack
+            .put(self.server(server), "/usr/local/bin", &[program.into()])
+    }
+
     pub fn on_all(&self, script: &str) -> Result {
         self.all
             .iter()
@@ -251,6 +258,13 @@ impl Servers {
 
     /// Deletes `cluster.yaml` and regent's record, as if regent had never seen the cluster.
     pub fn forget_the_cluster(&self) -> Result {
+        for server in self
+            .all
+            .iter()
+            .filter(|it| self.rack.directory().join(&it.name).join("pid").exists())
+        {
+            self.rack.on(server, &format!("rm -f {CLUSTER_RECORD}"))?;
+        }
         self.shell("rm -rf cluster.yaml cluster-patches \"$REGENT_STATE\"/*")
             .map(drop)
     }

@@ -9,6 +9,7 @@ pub const CACHE: &str = "/var/cache/regent-tests";
 
 pub const HELM: &str = "/var/cache/regent-tests/helm-3.19.0/bin/helm";
 pub const KUBECTL: &str = "/var/cache/regent-tests/kubernetes-1.34.3/bin/kubectl";
+pub const SEAWEEDFS: &str = "/var/cache/regent-tests/production/bin/weed";
 
 /// Returns the directory with the binaries of a Kubernetes release.
 pub fn kubernetes(version: &str) -> Result<Utf8PathBuf> {

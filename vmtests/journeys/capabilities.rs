@@ -106,6 +106,11 @@ capabilities! {
         SecretsKey, Real, "`rotate secrets-key`";
         Backups, Real, "Backups, and a cluster from one";
         LostQuorum, Real, "Recovery from a lost quorum";
+        UnattendedRenewal, Real, "Nodes renew their certificates without regent", "With certificates of five minutes. The restart for an API server's loopback certificate has met only stand-ins.";
+        S3, Real, "Backups in S3-compatible storage, and a cluster from one", "SeaweedFS over plain HTTP. Not AWS, and not TLS.";
+        Reboot, Real, "`reboot`", "The servers are system containers, so no kernel restarts.";
+        Metrics, Real, "Metrics and alert rules", "Checked with `promtool`.";
+        Team, Real, "Several operators share a cluster's record and lock", "Two state directories and git clones on one machine.";
         OtherBackups, Never, "The steps for a backup of another Kubernetes version";
     }
     "Verdicts" {

@@ -3,7 +3,7 @@
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{
     aged, any_cluster, balancer, bare, conversion, defects, endpoint, existing, faults, hardened,
-    host_nodes, joins, layout, lifetime, logins, peers, unlike, upgrade, without_root,
+    host_nodes, joins, layout, lifetime, logins, peers, production, unlike, upgrade, without_root,
 };
 use crate::scenarios::released;
 
@@ -152,6 +152,17 @@ pub fn new_clusters() -> Vec<Journey> {
             Release(host_nodes::a_named_endpoint_follows_dns),
             Long(joins::plain_kubeadm_joins_a_master_after_one_up),
             Long(joins::a_master_joins_after_adopting_again),
+        },
+        journey! { "production", 30 minutes, Sequential,
+            Fixture(production::one_operator_creates_a_cluster),
+            Long(production::a_colleague_adds_a_worker, Team),
+            Long(production::the_cluster_can_be_watched, Metrics),
+            Long(production::a_master_is_replaced_without_local_state).alone(),
+            Long(production::every_node_reboots_and_no_request_fails, Reboot).alone(),
+            Long(production::short_certificates_are_renewed_twice_without_regent, UnattendedRenewal).alone(),
+            Long(production::a_master_moves_to_a_new_address),
+            Long(production::a_deleted_namespace_comes_back_by_the_runbook),
+            Long(production::the_cluster_is_rebuilt_from_the_repository_and_s3, S3),
         },
         journey! { "installation", 2 minutes, Sequential,
             Fixture(host_nodes::one_server_is_described),

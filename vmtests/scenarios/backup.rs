@@ -55,7 +55,7 @@ pub fn backups_are_taken_on_schedule(lab: &Lab) -> Result {
             format_args!("one private backup on each node: {lists:?}"),
         )
     })?;
-    let backups = &lab.json("status")?["backups"];
+    let backups = &lab.status()?["backups"];
     expect(backups["newest"].is_string(), backups)
 }
 

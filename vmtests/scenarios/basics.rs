@@ -28,7 +28,7 @@ pub fn everyday_commands_see_the_cluster(lab: &Lab) -> Result {
     // `status` gives etcd 0.7 s, then 2 s.
     eventually(|| {
         equal(
-            lab.run("status --json")?
+            lab.status_with("--json")?
                 .matches(r#""etcd":"leader""#)
                 .count(),
             1,

@@ -113,13 +113,13 @@ fn reverts_at(lab: &Lab, verify: Background, signal: Signal) -> Result {
 pub fn a_killed_verification_leaves_a_known_fault(lab: &Lab) -> Result {
     verify_until_the_cut(lab)?.kill()?;
     contains_all(
-        lab.run("status")?,
+        lab.status_with("")?,
         &["w1: power-cut", " node start w1` reverts it"],
     )?;
     lab.refuses("verify", FAILED, &["a fault is already active"])?;
     lab.run("node start w1")?;
     lab.run("up")?;
-    equal(&lab.json("status")?["faults"], &json!([]))
+    equal(&lab.status()?["faults"], &json!([]))
 }
 
 /// Starts a verification and waits until it has cut w1. A run that ends void before its fault is retried.

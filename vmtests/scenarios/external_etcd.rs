@@ -25,7 +25,7 @@ pub fn etcd_comes_up_on_nodes_of_its_own(workspace: &Workspace) -> Result<Lab> {
 }
 
 pub fn a_load_balancer_and_a_node_of_etcd_are_lost(lab: &Lab) -> Result {
-    let holders = &lab.json("status")?["endpoint"]["holders"];
+    let holders = &lab.status()?["endpoint"]["holders"];
     let balancer = holders[0].as_str().filter(|_| holders[1].is_null());
     lab.run(&format!(
         "node power-cut {}",
@@ -162,7 +162,7 @@ pub fn an_existing_etcd_is_used_and_left_alone(lab: &Lab) -> Result {
     let up = up.finish()?;
     expect(up.status.success(), printed(&up))?;
     lab.is_unchanged()?;
-    contains(lab.run("status")?, "https://198.18.0.1:2379: leader")?;
+    contains(lab.status_with("")?, "https://198.18.0.1:2379: leader")?;
     lab.refuses("verify", USAGE, &["does not change an external etcd"])?;
     lab.refuses("etcd defrag", FAILED, &["does not change an external etcd"])?;
     contains(lab.run_verbosely("rotate ca")?, "etcd keeps its CA")?;

@@ -28,7 +28,7 @@ pub fn a_blocked_path_is_named_with_its_api_server(lab: &Lab) -> Result {
         let chain = format!("chain output {{ type filter hook output priority 0; {rule}; }}");
         lab.ssh(node, &format!("nft 'table ip blocked {{ {chain}; }}'"))?;
     }
-    let status = lab.run("status")?;
+    let status = lab.status_with("")?;
     let findings = lab.refuses("doctor --cluster", 1, &[])?;
     for (_, _, problem) in BLOCKED {
         contains(&status, problem)?;
@@ -49,7 +49,7 @@ pub fn one_up_repairs_the_logs_after_an_upgrade_by_221c9aa5(lab: &Lab) -> Result
     }
     let logs = "kubectl logs --namespace=kube-system kube-scheduler-m1";
     lab.refuses(logs, 1, &["Forbidden"])?;
-    contains(lab.run("status")?, "missing  kubelets: ")?;
+    contains(lab.status_with("")?, "missing  kubelets: ")?;
     contains(lab.run("up --dry-run")?, "ClusterRoleBinding")?;
     let uids = lab.get("nodes", "..metadata.uid")?;
     lab.up_changes_it()?;

@@ -54,7 +54,7 @@ pub fn nodes_leave_under_load(lab: &Lab) -> Result {
     lab.passes_during("regent up")?;
     lab.has_nodes("m1 w1")?;
     lab.run(ROLLOUT)?;
-    let status = lab.run("status")?;
+    let status = lab.status_with("")?;
     lacks(&status, "w2").and(lacks(&status, "m2"))?;
     lab.run("kubectl delete deployment,pdb app").map(drop)
 }

@@ -58,7 +58,7 @@ pub fn masters_come_up_as_load_balancers(workspace: &Workspace) -> Result<Lab> {
 
 pub fn a_second_load_balancer_comes(lab: &Lab) -> Result {
     contains(
-        lab.run("status")?,
+        lab.status_with("")?,
         "the only load balancer is a single point of failure",
     )?;
     lab.edit("loadBalancer: {count: 1}", "loadBalancer: {count: 2}")?;
@@ -88,5 +88,5 @@ pub fn the_holder_is_replaced(lab: &Lab) -> Result {
 pub fn the_second_load_balancer_goes(lab: &Lab) -> Result {
     lab.edit("loadBalancer: {count: 2}", "loadBalancer: {count: 1}")?;
     lab.passes_during("regent up")?;
-    lacks(lab.run("status")?, "lb2")
+    lacks(lab.status_with("")?, "lb2")
 }

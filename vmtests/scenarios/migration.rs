@@ -33,7 +33,7 @@ pub fn an_interrupted_migration_is_rolled_back(lab: &Lab) -> Result {
     lab.run("rollback")?;
     lab.write(ONE)?;
     lab.is_unchanged()?;
-    lacks(lab.run("status")?, "lb1")?;
+    lacks(lab.status_with("")?, "lb1")?;
     equal(lab.run(PODS)?, pods)
 }
 
@@ -96,12 +96,7 @@ pub fn the_original_node_can_be_lost(lab: &Lab) -> Result {
 pub fn a_dead_node_is_replaced_unnoticed(lab: &Lab) -> Result {
     let dead = if lab.leader()? == "m2" { "m3" } else { "m2" };
     lab.lose_disks(&[dead])?;
-    eventually(|| {
-        contains(
-            &lab.json("status")?["checks"],
-            &format!("server not up: {dead}"),
-        )
-    })?;
+    eventually(|| contains(&lab.status()?["checks"], &format!("server not up: {dead}")))?;
     eventually(|| lab.run("kubectl get --raw=/readyz --request-timeout=3s"))?;
     // Write more data than the leader's stream to the dead member can buffer.
     lab.run(&format!(

@@ -40,7 +40,7 @@ pub fn a_node_keeps_the_api_without_its_proxy(lab: &Lab) -> Result {
     }
     lab.ssh("w1", "echo nonsense >/etc/regent/api-proxy/haproxy.cfg; systemctl kill --signal KILL regent-api-proxy.service")?;
     eventually(|| expect(!reaches_the_api(lab)?, "direct requests"))?;
-    contains(&lab.json("status")?["checks"], "service stopped: w1")?;
+    contains(&lab.status()?["checks"], "service stopped: w1")?;
     lab.up_changes_it()?;
     expect(reaches_the_api(lab)?, "requests through the proxy")
 }

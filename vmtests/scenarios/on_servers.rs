@@ -16,6 +16,7 @@ pub mod layout;
 pub mod lifetime;
 pub mod logins;
 pub mod peers;
+pub mod production;
 pub mod stock_vm;
 pub mod unlike;
 pub mod upgrade;

@@ -26,7 +26,7 @@ fn is_repaired(lab: &Lab, name: &str, damage: impl FnOnce() -> Result) -> Result
     lab.up_changes_it()?;
     // `status` gives etcd 0.7 s, then 2 s, and a busy machine sometimes needs longer.
     eventually_within(Duration::from_secs(30), || {
-        lacks(&lab.json("status")?["checks"], r#""missing":""#)
+        lacks(&lab.status()?["checks"], r#""missing":""#)
     })?;
     lab.has_stored(name)
 }
@@ -199,7 +199,7 @@ pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
         1,
         &["database space exceeded"],
     )?;
-    contains_all(lab.run("status")?, &["NOSPACE", " etcd defrag`"])?;
+    contains_all(lab.status_with("")?, &["NOSPACE", " etcd defrag`"])?;
     contains(lab.run("etcd defrag")?, "1 alarm cleared")?;
     lab.store("full")
 }
@@ -215,7 +215,7 @@ pub fn a_full_etcd_gets_a_larger_quota(lab: &Lab) -> Result {
     lab.append("kubeadm: {extraArgs: {etcd: {quota-backend-bytes: \"40000000\"}}}")?;
     lab.run("up")?;
     contains(lab.ssh("m1", FILL)?, "database space exceeded")?;
-    eventually(|| contains(lab.run("status")?, "NOSPACE"))?;
+    eventually(|| contains(lab.status_with("")?, "NOSPACE"))?;
     lab.edit_into("small.yaml", "40000000", "20000000")?;
     lab.refuses("-f small.yaml up", FAILED, &["does not fit"])?;
     lab.edit("40000000", "400000000")?;

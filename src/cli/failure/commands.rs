@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use regent_adopt::import::ImportError;
 use regent_infra::server_checks::LOG_IN;
 use regent_model::name::NodeName;
+use regent_reconcile::offsite::{OffsiteError, VARIABLES};
 
 use super::backup_version::{RestoreSteps, unbuildable_hint};
 use super::{Failure, Kind};
@@ -55,6 +56,7 @@ impl From<CommandError> for Failure {
             CommandError::Render(error) => Self::operation(*error),
             CommandError::BackupVersion(error) => (*error).into(),
             CommandError::Up(error) => error.into(),
+            CommandError::Offsite(error) => error.into(),
             CommandError::LostServer(error) => error.into(),
             CommandError::ServerConflict(error) => {
                 let hint = error.hint();
@@ -118,6 +120,9 @@ impl From<UpError> for Failure {
     fn from(error: UpError) -> Self {
         match error {
             UpError::NotAFile(_) => Self::usage(error).hint("`regent up` reads it twice for a new lab; save it to a file first"),
+            UpError::OldFile { .. } => Self::usage(error)
+                .hint("nothing was changed; run `git pull`, or in a shallow clone `git fetch --unshallow`")
+                .hint("if that file was never committed and these changes are meant, add `--skip-check history`"),
             UpError::Host { what, remedy, setup } => Self::machine(what).hint(remedy).hint(match setup {
                 HostSetup::Labs => "`regent doctor` lists everything that is missing; in regent's source directory, `sudo ./setup` installs it",
                 HostSetup::VirtualMachines => "in regent's source directory, `sudo REGENT_QEMU=1 ./setup` installs everything that VMs need",
@@ -132,9 +137,32 @@ impl From<UpError> for Failure {
     }
 }
 
+impl From<OffsiteError> for Failure {
+    fn from(error: OffsiteError) -> Self {
+        match &error {
+            OffsiteError::NoBucket => {
+                Self::usage(error).hint("for a file of that name, write `./s3`")
+            }
+            OffsiteError::NoKey(_) | OffsiteError::InvalidKey(_) => Self::usage(error).hint(
+                format!("set {} to the bucket's key", VARIABLES.join(" and ")),
+            ),
+            OffsiteError::NoBackup { newest } => {
+                let hints = Vec::from_iter(newest.iter().map(|name| format!("it has s3:{name}")));
+                Self::operation(error).with_hints(hints)
+            }
+            OffsiteError::Request(_) => Self::operation(error).hint(
+                "check `backup.s3`, `backup.s3Region` and the key; this needs curl 7.75 or later",
+            ),
+        }
+    }
+}
+
 impl From<LostServerError> for Failure {
     fn from(error: LostServerError) -> Self {
         let hint = match &error {
+            LostServerError::MovedWithoutQuorum(_) => {
+                "nothing was changed; give the servers their old addresses back, then change one at a time and run `regent up` after each".to_owned()
+            }
             LostServerError::NoCluster | LostServerError::UnknownNode(_) => {
                 return Self::usage(error);
             }
@@ -253,6 +281,7 @@ impl From<BackupFailure> for Failure {
                 "`age-keygen -o key.txt` (Debian package `age`) creates a key and prints its recipient; \
                  add `backup: {recipient: age1…}` to cluster.yaml; unless the control plane is adopted, then run `regent up`",
             ),
+            BackupFailure::NotUploaded { .. } => Self::operation(error).hint("check `backup.s3` and its key; `regent up` gives the nodes a new one"),
             BackupFailure::NoAge => Self::machine(error).hint("install it (Debian package `age`)"),
             BackupFailure::NoEtcdClient => Self::machine(error).hint("install curl on one of them"),
             BackupFailure::NotRestorable { reason, .. } => Self::operation(error).hint(unbuildable_hint(reason)),

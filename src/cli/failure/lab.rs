@@ -109,6 +109,12 @@ impl From<LabError> for Failure {
             }
             LabError::Busy { .. } => Self::operation(error)
                 .hint("wait for that command or stop it; `regent down` then works from any state"),
+            LabError::Locked(_) => Self::operation(error).hint(
+                "nothing was changed; wait for that command or stop it. If its machine is gone, the lock ends within a minute",
+            ),
+            LabError::TwoClusters { .. } => Self::operation(error).hint(
+                "nothing was changed; remove the other cluster's server from cluster.yaml, or move the directory away if its cluster no longer exists",
+            ),
             LabError::NameTaken { .. } => Self::operation(error)
                 .hint("give this cluster another `name`, or remove the other one first"),
             LabError::Holder { .. } | LabError::Daemon { .. } => {

@@ -141,13 +141,21 @@ pub fn client_certificate_has_expired(kubeconfig: &[u8]) -> bool {
     user().is_none_or(|user| has_expired(&user))
 }
 
+/// The fingerprint of a complete kubeconfig's CA, and when its client certificate expires.
+pub fn ca_and_expiry(kubeconfig: &str) -> Option<(String, Timestamp)> {
+    let (cluster, user) = first_entries(parse(kubeconfig).ok()?);
+    let ca = certificate::fingerprint(&authority_of(&cluster?).ok()?)?;
+    Some((ca, expiry(&user.filter(has_key)?)?))
+}
+
+fn expiry(user: &AuthInfo) -> Option<Timestamp> {
+    let data = user.client_certificate_data.as_deref()?;
+    certificate::end(&STANDARD.decode(data.trim()).ok()?)
+}
+
 /// True if a user's client certificate has expired or is invalid.
 fn has_expired(user: &AuthInfo) -> bool {
-    let ends = || {
-        let data = user.client_certificate_data.as_deref()?;
-        certificate::end(&STANDARD.decode(data.trim()).ok()?)
-    };
-    ends().is_none_or(|ends| ends <= Timestamp::now())
+    expiry(user).is_none_or(|ends| ends <= Timestamp::now())
 }
 
 #[cfg(test)]

@@ -74,6 +74,18 @@ pub enum LabError {
         /// The process that holds the lock.
         holder: String,
     },
+    /// Another operator, or another process, holds the lock on the cluster's servers.
+    #[error("the cluster is locked by {0}")]
+    Locked(String),
+    /// The servers have the record of another cluster of this name than this machine has, or than each other.
+    #[error("{one} and {other} have the records of two different clusters named `{cluster}`")]
+    TwoClusters {
+        cluster: ClusterName,
+        /// A server.
+        one: String,
+        /// Another server, or the lab's directory.
+        other: String,
+    },
     /// A lab with this name runs from another state directory.
     #[error("this host already runs or manages a cluster named `{cluster}`, from {root}")]
     NameTaken {

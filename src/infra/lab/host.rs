@@ -109,6 +109,7 @@ impl Host {
         let file = self.registration(paths.cluster());
         if let Some(other) = read_json::<Registration>(&file)?
             && other.is_another(paths)
+            && !(other.id == *id && paths.revision().exists())
         {
             return Err(LabError::NameTaken {
                 cluster: paths.cluster().clone(),

@@ -284,7 +284,7 @@ impl Lab {
 
 /// Takes the lab's lock. If an ancestor process has [lent](Lab::lend) the lab, takes a second lock instead, so that
 /// only one of its children changes the lab.
-fn lock_or_borrow(paths: &LabPaths) -> Result<Lock, LabError> {
+pub(super) fn lock_or_borrow(paths: &LabPaths) -> Result<Lock, LabError> {
     let below = paths.lock_below();
     let refused = Lock::take(&paths.lock(), Duration::ZERO).err();
     if below.exists() && refused.is_some_and(|error| error.is_held_by_an_ancestor()) {

@@ -22,6 +22,7 @@ mod secrets;
 mod servers;
 pub mod services;
 mod settings;
+pub mod shared;
 mod snapshot;
 
 pub mod fixture;
@@ -33,7 +34,7 @@ pub use instance::stop::{Presence, all};
 pub use instance::{Lab, Lent};
 pub use paths::LabPaths;
 pub(crate) use place::LabLocation;
-pub use record::{ActiveFault, LockFile, Operation, Record};
+pub use record::{ActiveFault, AppliedFile, LockFile, Operation, Rebooting, Record};
 pub use remote::RemoteError;
 #[cfg(test)]
 pub(crate) use remote::test_server;

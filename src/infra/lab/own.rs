@@ -18,7 +18,8 @@ pub(super) fn refuse_copy(
     host: &Host,
     (id, connection): (&LabId, &Connection),
 ) -> Result<(), LabError> {
-    if connection.uri.is_none() {
+    // If the cluster holds its own record, every directory is only a cache of it.
+    if connection.uri.is_none() || paths.revision().exists() {
         return Ok(());
     }
     // A reboot clears the host's registry.

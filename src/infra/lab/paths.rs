@@ -64,6 +64,11 @@ impl LabPaths {
         self.root.join("entered-in.json")
     }
 
+    /// The revision of the cluster's record that [`record`](Self::record) is based on, if the cluster holds one (JSON).
+    pub(super) fn revision(&self) -> Utf8PathBuf {
+        self.root.join("revision.json")
+    }
+
     /// What identifies the cluster files that were applied to the lab (JSON).
     pub fn applied_files(&self) -> Utf8PathBuf {
         self.root.join("applied-files.json")
@@ -162,6 +167,7 @@ impl LabPaths {
             self.secrets(),
             self.record(),
             self.entered_in(),
+            self.revision(),
             self.applied_files(),
             self.stopped(),
             self.lock_below(),

@@ -20,7 +20,7 @@ use super::{LabError, LabPaths, Secrets, lock};
 use crate::host::process::ProcessId;
 
 /// The format of `lab.json`. It embeds the [`Plan`], so renaming or removing a field there needs a migration here.
-const FORMAT: Format = Format {
+pub(super) const FORMAT: Format = Format {
     field: VersionField::Number,
     oldest: 1,
     migrations: &[unchanged, unchanged, write_out_pod_failover],
@@ -86,6 +86,40 @@ pub struct Record {
     /// The nodes whose settings are changing in place, each with every setting that it may have now, oldest first.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reconfiguring: BTreeMap<NodeName, Vec<ComponentSettings>>,
+    /// On servers: the `cluster.yaml` that `up` began to apply last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied: Option<AppliedFile>,
+    /// The unfinished `regent reboot`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebooting: Option<Rebooting>,
+}
+
+/// A `cluster.yaml` that was applied to a cluster on servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AppliedFile {
+    pub text: String,
+    /// The SHA-256 of the file.
+    pub sha256: String,
+    /// Its object name in git, if git is installed.
+    pub blob: Option<String>,
+    /// Who applied it: `USER@HOST`.
+    pub by: String,
+    pub at: Timestamp,
+}
+
+/// The progress of a `regent reboot`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Rebooting {
+    /// The SHA-256 of its nodes and its command. The command itself may hold a secret.
+    pub request: String,
+    /// When it last made progress.
+    pub at: Timestamp,
+    /// The nodes that it has finished.
+    pub done: BTreeSet<NodeName>,
+    /// The node that it is taking down, with the identifier of the boot that is to end.
+    pub current: Option<(NodeName, String)>,
 }
 
 /// How a lab's nodes are reached.
@@ -230,6 +264,8 @@ impl Record {
             labels_and_taints: BTreeMap::new(),
             converting: None,
             reconfiguring: BTreeMap::new(),
+            applied: None,
+            rebooting: None,
         })
     }
 
@@ -369,7 +405,7 @@ fn entered_in_before_version_4(paths: &LabPaths) -> Option<Utf8PathBuf> {
 }
 
 /// Refuses a record that was copied from another lab, because it names that lab's resources.
-fn check_own(paths: &LabPaths, cluster: &ClusterName) -> Result<(), LabError> {
+pub(super) fn check_own(paths: &LabPaths, cluster: &ClusterName) -> Result<(), LabError> {
     match cluster == paths.cluster() {
         true => Ok(()),
         false => Err(LabError::OtherLab {

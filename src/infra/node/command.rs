@@ -1,5 +1,7 @@
 //! Runs one command on a node, with quoting, a deadline and an output limit.
 
+use std::fs::File;
+use std::io::Write as _;
 use std::time::Duration;
 
 use russh::client::Msg;
@@ -15,8 +17,8 @@ use super::session::Node;
 /// Enough for any command that does not wait for something else.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The default output limit, so that a compromised node cannot fill this host's memory. Only database dumps are larger;
-/// an in-cluster client's logs have 50 MB.
+/// The default output limit, so that a compromised node cannot fill this host's memory. An in-cluster client's logs have
+/// 50 MB.
 const MAX_OUTPUT: usize = 256 << 20;
 
 macro_rules! kube_env {
@@ -138,14 +140,23 @@ impl Command {
     /// Runs it and returns standard output as text; a status other than 0 is an error that carries the last lines
     /// of both streams.
     pub async fn run(self) -> Result<String, NodeError> {
-        let stdout = self.succeeded().await?;
+        let stdout = self.succeeded(None).await?;
         Ok(String::from_utf8(stdout)
             .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
     }
 
     /// [`Command::run`] for a command that prints a file. Errors omit standard output, which may be a key.
     pub async fn run_bytes(self) -> Result<Vec<u8>, NodeError> {
-        self.succeeded().await.map_err(|mut error| {
+        self.succeeded_quietly(None).await
+    }
+
+    /// [`Command::run_bytes`] for output of any size, which is appended to a file.
+    pub async fn run_into(self, file: &File) -> Result<(), NodeError> {
+        self.succeeded_quietly(Some(file)).await.map(drop)
+    }
+
+    async fn succeeded_quietly(self, file: Option<&File>) -> Result<Vec<u8>, NodeError> {
+        self.succeeded(file).await.map_err(|mut error| {
             if let NodeError::Command(command) = &mut error {
                 command.stdout.clear();
             }
@@ -153,10 +164,10 @@ impl Command {
         })
     }
 
-    async fn succeeded(self) -> Result<Vec<u8>, NodeError> {
+    async fn succeeded(self, file: Option<&File>) -> Result<Vec<u8>, NodeError> {
         let node = self.node.clone();
         let title = self.title.clone();
-        let output = self.output().await?;
+        let output = self.logged(file).await?;
         if output.status == 0 {
             return Ok(output.stdout);
         }
@@ -171,8 +182,12 @@ impl Command {
 
     /// Runs the command and returns its output, whatever its exit status.
     pub async fn output(self) -> Result<Output, NodeError> {
+        self.logged(None).await
+    }
+
+    async fn logged(self, file: Option<&File>) -> Result<Output, NodeError> {
         let log = CommandLog::start(self.node.name().as_str(), &self.log_title);
-        let result = self.execute().await;
+        let result = self.execute(file).await;
         match &result {
             Ok(output) => log.exited(output.status),
             Err(NodeError::Command(error)) => log.failed(&error.failure),
@@ -181,12 +196,13 @@ impl Command {
         result
     }
 
-    async fn execute(self) -> Result<Output, NodeError> {
+    async fn execute(self, file: Option<&File>) -> Result<Output, NodeError> {
         let end = Instant::now() + node_time::on_host(self.deadline);
         let frame = self.node.has_foreign_shell().then(Frame::new);
         let mut got = Received {
             output: frame.as_ref().map(Frame::capture).unwrap_or_default(),
             ending: None,
+            file,
         };
         let failure = match timeout_at(end, self.node.channel()).await {
             Err(_) => CommandFailure::Deadline(self.deadline),
@@ -206,7 +222,7 @@ impl Command {
                 };
                 let sink = (&mut got, self.most);
                 match timeout_at(end, exchange(&mut read, &write, line, self.stdin, sink)).await {
-                    Ok(None) => match got.status(frame.is_some()) {
+                    Ok(None) => match got.finish(frame.is_some()) {
                         Ok(status) => return Ok(got.output.into_output(status)),
                         Err(failure) => failure,
                     },
@@ -228,12 +244,32 @@ impl Command {
     }
 }
 
-struct Received {
+struct Received<'a> {
     output: Capture,
     ending: Option<Ending>,
+    /// Where standard output goes, if not into memory.
+    file: Option<&'a File>,
 }
 
-impl Received {
+impl Received<'_> {
+    /// Moves what has arrived into the file, if there is one.
+    fn store(&mut self) -> Result<(), CommandFailure> {
+        let Some(mut file) = self.file else {
+            return Ok(());
+        };
+        let written = file.write_all(&self.output.stdout.take_settled());
+        written.map_err(|error| CommandFailure::NotStored(error.kind()))
+    }
+
+    /// Stores the rest of the output, and returns the [status](Self::status).
+    fn finish(&self, framed: bool) -> Result<u32, CommandFailure> {
+        if let Some(mut file) = self.file {
+            let written = file.write_all(self.output.stdout.bytes());
+            written.map_err(|error| CommandFailure::NotStored(error.kind()))?;
+        }
+        self.status(framed)
+    }
+
     /// The command's exit status. If its output is `framed`, the status of the SSH session may be that of the login shell, and does not count.
     fn status(&self, framed: bool) -> Result<u32, CommandFailure> {
         let stdout = &self.output.stdout;
@@ -270,7 +306,7 @@ async fn exchange(
     write: &ChannelWriteHalf<Msg>,
     line: String,
     stdin: Input,
-    (got, most): (&mut Received, usize),
+    (got, most): (&mut Received<'_>, usize),
 ) -> Option<CommandFailure> {
     if write.exec(true, line).await.is_err() {
         return Some(CommandFailure::LinkLost);
@@ -316,6 +352,10 @@ async fn exchange(
             // A background job of root's profile may keep the channel open.
             close(write).await;
             return None;
+        }
+        if let Err(failure) = got.store() {
+            close(write).await;
+            return Some(failure);
         }
         if got.output.size() > most {
             close(write).await;

@@ -112,6 +112,12 @@ pub enum CommandFailure {
     /// It was stopped after printing more than this many bytes.
     #[display("printed more than {} MiB", _0 >> 20)]
     TooMuch(usize),
+    /// It was stopped because this machine could not write its output to a file.
+    #[display(
+        "printed more than {} could take: {_0}",
+        regent_model::file::spool_directory()
+    )]
+    NotStored(std::io::ErrorKind),
     /// The connection was lost first, so the outcome is unknown.
     #[display("was interrupted: the SSH connection was lost")]
     LinkLost,

@@ -22,6 +22,8 @@ const NOISE_KEPT: usize = 16 << 10;
 /// Starts the error of a login that reached a server without the expected address.
 pub(crate) const WRONG_SERVER: &str = "this is a different server";
 
+const ALLOW_SUDO: &str = r#"log in there, and run `echo "$USER ALL=(ALL) NOPASSWD: ALL" | sudo tee /etc/sudoers.d/regent`"#;
+
 /// Returns the command that makes any login shell run a POSIX script. `exec` also skips the profile's exit traps.
 pub(crate) fn for_login_shell(script: &str) -> String {
     format!("exec {}", via_sh(&format!("{PRELUDE}\n{script}")))
@@ -159,6 +161,16 @@ impl Stream {
         }
     }
 
+    /// Removes the script's output so far, except for a rest in which the end marker may have begun.
+    pub(crate) fn take_settled(&mut self) -> Vec<u8> {
+        const REST: usize = 256;
+        let is_output = self.started || self.marker.is_none();
+        let settled = self.bytes.len().saturating_sub(REST) * usize::from(is_output);
+        self.line = self.line.saturating_sub(settled);
+        let rest = self.bytes.split_off(settled);
+        std::mem::replace(&mut self.bytes, rest)
+    }
+
     /// Whether the start marker has arrived.
     pub(crate) fn has_started(&self) -> bool {
         self.started
@@ -194,7 +206,16 @@ pub(crate) fn reason(stream: &[u8]) -> Option<String> {
     lines.retain(|line| CAUSES.iter().any(|cause| line.contains(cause)));
     lines.push(last);
     lines.dedup();
-    Some(lines.join(" "))
+    let reason = lines.join(" ");
+    // The words of sudo, and of sudo-rs.
+    let asks = [
+        "a password is required",
+        "interactive authentication is required",
+    ];
+    Some(match asks.iter().any(|words| reason.contains(words)) {
+        true => format!("{reason}; {ALLOW_SUDO}"),
+        false => reason,
+    })
 }
 
 #[cfg(test)]

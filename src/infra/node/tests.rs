@@ -243,6 +243,14 @@ async fn output_beyond_the_limit_is_an_error() {
 }
 
 #[tokio::test]
+async fn output_into_a_file_may_exceed_the_limit() {
+    let (m, file) = (machine().await, tempfile::tempfile().unwrap());
+    let zeros = m.node.command(["head", "-c", "3000000", "/dev/zero"]);
+    zeros.at_most(1 << 20).run_into(&file).await.unwrap();
+    assert_eq!(file.metadata().unwrap().len(), 3_000_000);
+}
+
+#[tokio::test]
 async fn a_script_whose_tail_is_lost_does_nothing() {
     let m = machine().await;
     let whole = String::from_utf8(m.node.script("echo one\necho two").into_stdin()).unwrap();

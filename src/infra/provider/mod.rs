@@ -16,8 +16,9 @@ pub use error::ProviderError;
 pub use fault::{Fault, LIMIT, SLOW_DISK, Strength, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
+pub(crate) use machines::Machine;
 pub use machines::{
-    HostSettings, Installation, OUTAGE_DIR, SERVER_PROXY, UNINSTALL, inspection, way_in,
+    HostSettings, Installation, OUTAGE_DIR, SERVER_PROXY, UNINSTALL, inspection, uninstall, way_in,
     way_to_host,
 };
 pub use open::connect;

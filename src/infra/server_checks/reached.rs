@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use regent_model::config::MachineAddress;
 use regent_model::config::layout::ETCD_PORT;
+use regent_model::name::{LabId, NodeName};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -71,6 +72,14 @@ pub async fn check_login(machine: &MachineAddress) -> Result<(), InspectionError
 pub async fn host_name(machine: &MachineAddress) -> Result<String, InspectionError> {
     let script = Login::from(machine).guard_by_address("uname -n");
     run(&machine.login, None, &script).await
+}
+
+/// Returns the name of the node that the lab with this ID has installed on a server, if it has.
+pub async fn installed_node(machine: &MachineAddress, lab: &LabId) -> Option<NodeName> {
+    let script = Login::from(machine).guard_by_address("cat /var/lib/regent-node/owner");
+    let owner = run(&machine.login, None, &script).await.ok()?;
+    let name = owner.trim().strip_prefix(lab.as_str())?.strip_prefix('/')?;
+    name.parse().ok()
 }
 
 /// Whether a server is alive, even if the login fails: `ssh` works, or an SSH or Kubernetes port answers. Through a

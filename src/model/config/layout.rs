@@ -70,3 +70,6 @@ pub const TOOLS_FIRST_PATH: &str =
 /// `PATH` for regent's other units on a server: systemd's default, and then [`TOOLS_DIR`].
 pub const SERVICE_PATH: &str =
     "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin";
+
+/// The copy of the cluster's record on a control-plane node's server. Its third line is the lab's record.
+pub const CLUSTER_RECORD: &str = "/var/lib/regent/cluster-record";

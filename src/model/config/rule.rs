@@ -281,9 +281,19 @@ pub fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Er
 
 /// A key that is `true` or `false`, in the spellings of [`boolean`].
 pub(super) fn switch() -> Rule<bool> {
+    switch_as(std::convert::identity)
+}
+
+/// Like [`switch`], for a key without a fixed default.
+pub(super) fn optional_switch() -> Rule<Option<bool>> {
+    switch_as(Some)
+}
+
+fn switch_as<T: 'static>(wrap: fn(bool) -> T) -> Rule<T> {
     let schema = json!({"type": ["boolean", "string"], "examples": ["true"]});
-    Rule::scalar(schema, |scalar| {
-        parse_boolean(scalar.text).map_err(ValueError::new)
+    Rule::scalar(schema, move |scalar| {
+        let value = parse_boolean(scalar.text);
+        value.map(wrap).map_err(ValueError::new)
     })
 }
 

@@ -176,7 +176,7 @@ fn backup(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     if spec.backup.recipient.is_some() || at.of("backup.recipient").is_some() {
         return None;
     }
-    let keys = ["every", "keep", "to"].map(|key| at.of(&format!("backup.{key}")));
+    let keys = ["every", "keep", "to", "s3", "s3Region"].map(|key| at.of(&format!("backup.{key}")));
     let span = keys.into_iter().flatten().next()?;
     let message = "backups are encrypted, so they need `backup.recipient`";
     let hint = "`age-keygen -o KEY` (Debian package `age`) prints a recipient; write it as `recipient: age1…`";

@@ -28,7 +28,7 @@ use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
     at_least, cluster_id, cluster_name, cpus, directory, ipv4_range, nested, optional,
-    optional_word, switch, timeout, whole_number, word,
+    optional_switch, optional_word, switch, timeout, whole_number, word,
 };
 use super::section::{Key, section};
 use super::source::DownloadsSpec;
@@ -200,6 +200,9 @@ section! {
         /// Whether these nodes run ordinary pods and back Services of type LoadBalancer. With `true` they have neither
         /// kubeadm's control-plane taint nor its label `node.kubernetes.io/exclude-from-external-load-balancers`.
         schedulable "schedulable": bool = false, switch(), omit "std::ops::Not::not";
+        /// Whether each node renews its certificates when two thirds of their lifetime have passed, without regent. The
+        /// default is `true` for nodes that regent installs, and `false` for adopted ones.
+        renew_certificates "renewCertificates": Option<bool> = None, optional_switch(), omit "Option::is_none";
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
@@ -412,8 +415,14 @@ section! {
         /// The number of backups that each control-plane node keeps.
         keep "keep": u8 = 14, whole_number(1..=u8::MAX);
         /// The backup directory on the control-plane nodes. It is on the node's own disk; a container node cannot see
-        /// its server's mounts. Run `regent backup --out FILE` to store a backup elsewhere.
+        /// its server's mounts.
         to "to": Utf8PathBuf = "/var/lib/regent/backups".into(), on_nodes("/var/lib/regent/backups");
+        /// S3-compatible storage that also gets one backup per interval, and keeps `keep` of them:
+        /// `https://HOST/BUCKET[/DIRECTORY]`. `regent up` gives the nodes the key in REGENT_S3_ACCESS_KEY_ID and
+        /// REGENT_S3_SECRET_ACCESS_KEY.
+        s3 "s3": Option<super::Bucket> = None, optional_word(), omit "Option::is_none";
+        /// The region of `s3`. The default is the one in an AWS host name, or else `us-east-1`.
+        s3_region "s3Region": Option<String> = None, super::rule::optional("eu-central-1", super::bucket::parse_region), omit "Option::is_none";
     }
 }
 

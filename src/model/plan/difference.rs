@@ -66,6 +66,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         // Compared below, with its default.
         pod_failover: _,
         certificates,
+        renews_certificates,
         driver,
         slowdown,
         disk_mib: _,
@@ -179,6 +180,9 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         &wanted.certificates,
         Reach::Up,
     );
+    let [old, new] = [*renews_certificates, wanted.renews_certificates]
+        .map(|renews| renews.map_or("default".to_owned(), |it| it.to_string()));
+    found.compare("controlPlane.renewCertificates", &old, &new, Reach::Up);
     let cipher = now.secrets();
     let reach = match cipher.is_none() {
         true => Reach::Up,
@@ -402,8 +406,13 @@ impl Changes {
                     every,
                     keep,
                     to,
+                    s3,
+                    s3_region,
                 } = plan;
-                format!("every {every} to {recipient}, {keep} in {to}")
+                let bucket = s3.iter().map(|bucket| format!(" and {bucket}"));
+                let region = s3_region.iter().map(|region| format!(" ({region})"));
+                let offsite: String = bucket.chain(region).collect();
+                format!("every {every} to {recipient}, {keep} in {to}{offsite}")
             })
         };
         self.compare(Backups.at("backup"), &words(now), &words(wanted), Reach::Up);

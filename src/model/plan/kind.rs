@@ -36,7 +36,8 @@ impl NodeKind {
         }
     }
 
-    /// Whether regent installs, configures, joins and removes the node. Any other has no planned files but those of its API proxy.
+    /// Whether regent installs, configures, joins and removes the node. Any other has no planned files but those of
+    /// its API proxy and its renewal of certificates.
     pub fn is_installed_by_regent(self) -> bool {
         match self {
             Self::Lab | Self::ServerContainer | Self::Host => true,

@@ -50,6 +50,9 @@ pub struct Plan {
     pub pod_failover: PodFailover,
     /// How joining control-plane nodes get the cluster's certificates.
     pub certificates: CertificateMode,
+    /// Whether control-plane nodes renew their certificates, if the file says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renews_certificates: Option<bool>,
     /// The selected driver.
     pub driver: Driver,
     /// How many times slower than the host's the clocks of virtual machines run.
@@ -163,6 +166,12 @@ pub struct BackupPlan {
     pub keep: u8,
     /// Their directory on the nodes.
     pub to: Utf8PathBuf,
+    /// The storage that also gets them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<crate::config::Bucket>,
+    /// Its region, if the file names one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3_region: Option<String>,
 }
 
 impl Plan {

@@ -2,8 +2,9 @@
 
 use regent_adopt::Cluster;
 use regent_clients::kubernetes;
-use regent_infra::lab::{LabPaths, Record};
-use regent_model::config::KubernetesVersion;
+use regent_infra::host::output;
+use regent_infra::lab::{AppliedFile, LabPaths, Record};
+use regent_model::config::{Destination, KubernetesVersion, MachineAddress};
 use regent_model::file;
 use regent_model::name::ClusterName;
 use regent_reconcile::{self as reconcile, ReconcileProgress};
@@ -17,6 +18,40 @@ pub(super) fn is_known(paths: &LabPaths, record: &Record, cluster: &Cluster) -> 
     let mut nodes = record.nodes().filter(|node| node.joins());
     let trusted = kubernetes::trusted_ca(&paths.kubeconfig());
     cluster.has_authority(trusted.as_deref()) && nodes.all(|node| node.kind().is_host())
+}
+
+/// Fetches the record that the cluster holds. If regent has installed some of its nodes, a missing `cluster.yaml` is the
+/// one that was applied last, so those nodes and their load balancers stay regent's.
+pub(super) fn fetch_record(
+    session: &Session,
+    cluster: &Cluster,
+    through: &Destination,
+) -> Result<(), CommandError> {
+    let Some(address) = cluster.own_address() else {
+        return Ok(());
+    };
+    let server = MachineAddress {
+        address,
+        login: through.clone(),
+    };
+    let Some(record) = crate::shared::fetch_from(session, server)? else {
+        return Ok(());
+    };
+    let (file, paths) = (&session.file, session.paths(&record.cluster));
+    let has_own_nodes = record
+        .nodes()
+        .any(|node| node.kind().is_installed_by_regent());
+    let is_lost = has_own_nodes && !file.exists() && is_known(&paths, &record, cluster);
+    if let Some(AppliedFile { text, by, at, .. }) = record.applied.filter(|_| is_lost) {
+        let written = file::writable(file).and_then(|path| output::write_atomically(&path, &text));
+        written.map_err(CommandError::cannot_write(file))?;
+        session.note_applied_file(&paths)?;
+        session.events.note(format!(
+            "{file} is the file that {by} applied on {}; regent does not have the manifests, patches or other files that it names",
+            at.strftime("%F")
+        ));
+    }
+    Ok(())
 }
 
 /// Records the cluster's version, writes it into the file, and keeps everything else. Returns `None` unless the file
@@ -36,6 +71,7 @@ pub(super) fn run(
         return Ok(None);
     }
     let (file, events) = (&session.file, &session.events);
+    let _attached = crate::shared::attach(session, crate::shared::Need::Change, None)?;
     let written = session.plan()?.kubernetes;
     let opened = crate::open(&paths, LockMode::Change)?;
     // The file comes first: with an older version than the record, it would ask for a downgrade.
@@ -51,7 +87,7 @@ pub(super) fn run(
     opened.lab.found_at(version)?;
     let wanted = session.plan()?;
     events.note(format!(
-        "regent already manages this cluster, and keeps {file}; to describe the cluster afresh, move that file away"
+        "regent already manages this cluster, and keeps {file}"
     ));
     let known = opened.observable_part(&wanted);
     session.on_lab(opened.lab, known, Vec::new(), async |site| {

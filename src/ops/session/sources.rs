@@ -86,6 +86,19 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// An image with one part for this machine, from the source of the cluster's image.
+    pub(crate) fn part_for_this_machine(
+        &self,
+        opened: &Opened,
+        part: HostPart,
+    ) -> Result<NodeImage, CommandError> {
+        let needs = Needs {
+            root: false,
+            parts: [(part, Architecture::Amd64)].into(),
+        };
+        self.complete_image(&opened.plan, opened.record.image.clone(), needs)
+    }
+
     /// Adds to `image` what it lacks of `needs`.
     fn complete_image(
         &self,

@@ -12,7 +12,7 @@ use crate::{CommandError, LockMode, on_own_thread, servers};
 type Check = fn(&Up) -> Result<(), CommandError>;
 
 /// The first check that fails ends the command.
-const CHECKS: [Check; 10] = [
+const CHECKS: [Check; 11] = [
     new_servers_are_ready,
     converted_servers_are_ready,
     host::has_programs,
@@ -20,6 +20,7 @@ const CHECKS: [Check; 10] = [
     host::supports_overlays,
     plan_is_reachable,
     access_is_possible,
+    new_bucket_has_its_key,
     announce_driver,
     host::supports_services,
     preflight_passes,
@@ -43,6 +44,16 @@ fn plan_is_reachable(up: &Up) -> Result<(), CommandError> {
 
 fn access_is_possible(up: &Up) -> Result<(), CommandError> {
     Ok(access::check(&up.paths, &up.plan, &up.session.events)?)
+}
+
+/// Later, the nodes give the key to each other.
+fn new_bucket_has_its_key(up: &Up) -> Result<(), CommandError> {
+    let has_bucket = |plan: &Plan| plan.backup.as_ref().is_some_and(|it| it.s3.is_some());
+    let recorded = || up.session.readable_record(&up.plan.cluster)?.plan;
+    if has_bucket(&up.plan) && !recorded().as_ref().is_some_and(has_bucket) {
+        reconcile::offsite::key_file()?;
+    }
+    Ok(())
 }
 
 /// Never fails. The note explains why the next check concerns containers.

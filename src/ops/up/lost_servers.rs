@@ -9,6 +9,7 @@ use regent_model::config::MachineAddress;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, Plan};
 
+use super::Moved;
 use crate::{CommandError, NOTHING_CHANGED, Session, resolve_node};
 
 /// Why `--lost` is refused.
@@ -26,6 +27,8 @@ pub enum LostServerError {
     Answers(String),
     #[error("cluster.yaml replaces the server of {node}, {server}, which does not answer")]
     Silent { node: NodeName, server: String },
+    #[error("{0} has a new address, and etcd has no quorum without it")]
+    MovedWithoutQuorum(NodeName),
 }
 
 /// Forgets the servers of the `lost` nodes, and returns those nodes that had an etcd member, with the new nodes
@@ -35,6 +38,7 @@ pub(super) fn forget(
     paths: &LabPaths,
     wanted: &Plan,
     lost: Vec<NodeName>,
+    moved: &[Moved],
 ) -> Result<BTreeSet<NodeName>, CommandError> {
     if lost.is_empty() {
         return Ok(BTreeSet::new());
@@ -53,7 +57,8 @@ pub(super) fn forget(
         match recorded(name).and_then(|node| node.machine.as_ref()) {
             Some(server) => {
                 require_lost(session, name, server, wanted)?;
-                servers.push(server.to_string());
+                let is_gone = moved.iter().all(|it| it.node != *name);
+                servers.extend(is_gone.then(|| server.to_string()));
             }
             // An unfinished `up` has already forgotten the server.
             None if recorded(name).or(wanted.node(name)).is_some() => {}

@@ -1,6 +1,7 @@
 //! The actions that move a cluster to another control plane endpoint.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::time::Duration;
 
 use camino::Utf8DirEntry;
@@ -18,6 +19,7 @@ use crate::ReconcileError;
 use crate::actions::{endpoint_reachability, renew, shell};
 use crate::lookup::{planned, run_script, session};
 use crate::observe::observe_etcd;
+use crate::spooled::Spooled;
 
 /// The pause between two requests to a load balancer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,11 +38,11 @@ fn snapshot(directory: &str, size: u64) -> String {
 /// Saves a node's `/etc/kubernetes` as a tar file in the lab's directory, and for a control-plane node an etcd snapshot
 /// too.
 pub(crate) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let keep = |name: String, content: Vec<u8>| {
+    let keep = |name: String, content: &mut dyn Read| {
         let directory = site.lab.paths().saved();
         let path = directory.join(name);
         let written = std::fs::create_dir_all(&directory)
-            .and_then(|()| file::write_whole(&path, &content, 0o600));
+            .and_then(|()| file::copy_whole(&path, content, 0o600));
         written.map_err(|source| ReconcileError::File { path, source })
     };
     let (plan, layout) = (planned(site, node)?, &site.plan.layout);
@@ -60,13 +62,14 @@ pub(crate) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileEr
                 &[etcdctl, &etcd_for(layout)],
                 &snapshot,
             ))
-            .deadline(transfer_deadline(size))
-            .at_most(usize::MAX);
-        keep(format!("{node}.db"), snapshot.run_bytes().await?)?;
+            .deadline(transfer_deadline(size));
+        let snapshot = Spooled::output_of(snapshot).await?;
+        keep(format!("{node}.db"), &mut snapshot.reader())?;
     }
     // The tar file is written last, so its presence means that the node is completely saved.
     let files = session(site, node)?.script(pack_for(layout));
-    keep(format!("{node}.tar"), files.run_bytes().await?)
+    let files = files.run_bytes().await?;
+    keep(format!("{node}.tar"), &mut files.as_slice())
 }
 
 /// The nodes that [`save`] has completed.

@@ -151,10 +151,17 @@ pub async fn preview_restore(
 /// The reason not to restore, if any: etcd has a quorum, or a backup cannot be used with this etcd.
 pub(crate) async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     if observe_etcd(site, &[]).await.quorum {
-        return Some(Refusal::of_cluster(
-            "etcd has a quorum and every acknowledged write, so there is nothing to restore",
-            "run `regent up` to repair the cluster",
-        ));
+        return Some(match backup {
+            false => Refusal::of_cluster(
+                "etcd has a quorum and every acknowledged write, so there is nothing to restore",
+                "run `regent up` to repair the cluster",
+            ),
+            true => Refusal::of_cluster(
+                "etcd has a quorum, and a restore would undo every write since the backup",
+                "to bring back deleted objects, open the backup in a twin with `regent rehearse true --keep --from BACKUP \
+                 --identity KEY`, and copy them as docs/runbooks/deleted-objects.md shows",
+            ),
+        });
     }
     OpenedBackup::refusal(&site.plan).filter(|_| backup)
 }

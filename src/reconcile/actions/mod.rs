@@ -1,7 +1,7 @@
 //! The actions: idempotent steps on nodes, etcd and the API. [`dispatch`] maps each [`Action`](super::Action) to its module.
 
 pub(super) mod addons;
-mod adopted_proxy;
+mod adopted_services;
 pub(super) mod connectivity;
 pub(super) mod control_plane;
 pub(super) mod control_plane_files;
@@ -30,6 +30,7 @@ pub(super) mod manifests;
 pub(super) mod membership;
 pub(super) mod node_settings;
 pub(super) mod outside_dns;
+pub(crate) mod reboot;
 pub(super) mod reconfigure;
 pub(super) mod recover;
 pub(super) mod renew;

@@ -9,7 +9,7 @@ use crate::ReconcileError;
 use crate::actions::etcd_data::WITHOUT_LOG;
 use crate::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
 use crate::actions::{control_plane, kubeadm, shell};
-use crate::lookup::{left_unchanged_error, node_file, planned, session};
+use crate::lookup::{left_unchanged_error, planned, session};
 use crate::observe::observe_etcd;
 use crate::operations::adopted;
 use crate::operations::backup::OpenedBackup;
@@ -38,9 +38,9 @@ pub(crate) async fn recover(
     }
     control_plane::refuse_second_cluster(site, node).await?;
     let peer = peer_url(planned(site, node)?.address);
-    let snapshot = node_file(SNAPSHOT, 0o600, backup.snapshot.clone());
-    let files: Vec<_> = backup.keys.iter().cloned().chain([snapshot]).collect();
-    session(site, node)?.push(&files).await?;
+    let session = session(site, node)?;
+    backup.snapshot.send(session, SNAPSHOT.into()).await?;
+    session.push(&backup.keys).await?;
     let flags = new_cluster_flags(backup.about.revision);
     let arguments = [SNAPSHOT.to_owned(), node.to_string(), peer]
         .into_iter()

@@ -31,7 +31,7 @@ pub(crate) const CERTIFICATE: &str = "apiserver.crt";
 const SCRIPT: &str = "/run/regent/certificates.sh";
 
 fn install_script() -> String {
-    kubeadm::write(SCRIPT, include_str!("renew/certificates.sh"))
+    kubeadm::write(SCRIPT, render::renewal::RENEWER)
 }
 
 const DERIVE_PUBLIC_KEYS: ScriptFile =

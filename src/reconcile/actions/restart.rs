@@ -140,7 +140,10 @@ pub(super) async fn with_staged_files(
 
 /// Makes another member etcd's leader, if the node's is. etcd would do that by itself when it stops, but it fails the reads
 /// that are in progress at that moment, and may drop writes.
-async fn hand_over_leadership(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+pub(super) async fn hand_over_leadership(
+    site: &Site,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
     let etcd = observe_etcd(site, &[]).await;
     // Nodes change in the plan's order, so the first is the least likely to hand over again.
     let mut others = site.plan.etcd_nodes().filter(|it| it.name != node.name);

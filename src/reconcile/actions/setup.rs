@@ -16,7 +16,7 @@ use regent_model::plan::{PlannedFile, render};
 use regent_store::image::NodeImage;
 
 use crate::actions::load_balancer::RUNS_AS_IT_IS;
-use crate::actions::{adopted_proxy, host, shell};
+use crate::actions::{adopted_services, host, shell};
 use crate::lookup::{changed_if, node_file, planned, planned_or_leaving, session, unknown_node};
 use crate::{Outcome, ReconcileError, fingerprint};
 
@@ -124,15 +124,16 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
+        script += &apply_service(node, &render::renewal::FILES);
         script += &REMOVE_UNIT.with_arguments(EVICTION);
     }
     if node.joins() {
         script += &apply_failover(node);
     } else if node.balances() {
-        script += &apply_service(node, render::step_aside::FILES);
+        script += &apply_service(node, &render::step_aside::FILES);
     }
     if node.has_member() {
-        script += &apply_service(node, render::etcd_weight::FILES);
+        script += &apply_service(node, &render::etcd_weight::FILES);
     }
     if render::node_clock::runs_on(node) {
         script += &format!(
@@ -170,10 +171,10 @@ fn apply_backup_timer(node: &NodePlan) -> String {
     }
 }
 
-/// The same for a service, given the paths of its unit and its script. It restarts only if they have changed.
-fn apply_service(node: &NodePlan, files @ [path, _]: [&str; 2]) -> String {
-    match node.has_file(path) {
-        true => ensure_service(&files),
+/// The same for a service, given the paths of its unit and its scripts. It restarts only if they have changed.
+fn apply_service(node: &NodePlan, files: &[&str]) -> String {
+    match files.iter().all(|path| node.has_file(path)) {
+        true => ensure_service(files),
         false => REMOVE_UNIT.with_arguments(files),
     }
 }
@@ -186,11 +187,13 @@ fn apply_failover(node: &NodePlan) -> String {
         false => units.map(|files| REMOVE_UNIT.with_arguments(files)),
     };
     // Otherwise systemctl would warn a server's administrator that every unit has changed.
-    let reload = match node.kind().is_host() && node.has_proxy() {
+    let reload = match node.kind().is_host()
+        && (node.has_proxy() || node.has_file(render::renewal::FILES[0]))
+    {
         true => "systemctl daemon-reload\n",
         false => "",
     };
-    apply_service(node, render::step_aside::FILES) + &proxy.concat() + reload
+    apply_service(node, &render::step_aside::FILES) + &proxy.concat() + reload
 }
 
 fn ensure_service(files: &[&str]) -> String {
@@ -209,14 +212,15 @@ pub(crate) async fn configure(
     let file = |it: &PlannedFile| node_file(&it.path, it.mode, it.content.clone().into());
     let files: Vec<_> = node.files.iter().map(file).collect();
     if node.kind() == NodeKind::Adopted {
-        if !node.has_proxy() {
-            return adopted_proxy::remove(site, node).await;
+        if node.files.is_empty() {
+            return adopted_services::remove(site, node).await;
         }
         // The removal script comes first, so that nothing is left without it.
         session.push(&files).await?;
-        adopted_proxy::add_tools(site, image, node).await?;
+        adopted_services::add_tools(site, image, node).await?;
         let script = format!(
-            "systemctl daemon-reload\n{}{}",
+            "systemctl daemon-reload\n{}{}{}",
+            apply_service(node, &render::renewal::FILES),
             apply_failover(node),
             record(node)
         );

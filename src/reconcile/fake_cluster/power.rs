@@ -192,7 +192,10 @@ fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
             fs::write(units.join(unit), "").unwrap();
         }
     }
-    for unit in ["regent-api-redirect", "regent-step-aside"] {
+    if disk.join("etc/systemd/system/regent-backup.timer").exists() {
+        fs::write(units.join("regent-backup.timer"), "").unwrap();
+    }
+    for unit in ["regent-api-redirect", "regent-step-aside", "regent-renewal"] {
         if disk
             .join(format!("var/lib/regent/{unit}.service.sums"))
             .exists()

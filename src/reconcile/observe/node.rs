@@ -12,7 +12,7 @@ use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_model::certificate;
 use regent_model::plan::render::backup::id_for;
 use regent_model::plan::render::balancer::Balancer;
-use regent_model::plan::render::{node_proxy, step_aside};
+use regent_model::plan::render::{REMOVAL, renewal, step_aside};
 use regent_model::plan::{NodePlan, NodeRole, Plan, PlannedFile};
 
 use super::ObserveTimeouts;
@@ -61,13 +61,18 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
         let arguments = [backup.to.to_string(), plan.cluster.to_string()];
         script += &script_file!("../scripts/observe-backups.sh").with_arguments(arguments);
     }
-    let redirects = node.has_proxy().then_some("regent-api-redirect");
-    let steps_aside = node.has_file(step_aside::FILES[0]);
-    if redirects.is_some() || steps_aside {
-        let units = redirects
+    let units = [
+        ("regent-api-redirect", node.has_proxy()),
+        ("regent-step-aside", node.has_file(step_aside::FILES[0])),
+        (renewal::UNIT, node.has_file(renewal::FILES[0])),
+    ];
+    let units = Vec::from_iter(
+        units
             .into_iter()
-            .chain(steps_aside.then_some("regent-step-aside"));
-        script += &script_file!("../scripts/observe-node-proxy.sh").with_arguments(units);
+            .filter_map(|(unit, has)| has.then_some(unit)),
+    );
+    if !units.is_empty() {
+        script += &script_file!("../scripts/observe-services.sh").with_arguments(units);
     }
     if node.balances() {
         script += RUNS_AS_IT_IS;
@@ -94,7 +99,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
     }
     if !node.kind().is_installed_by_regent() {
         script += &script_file!("../scripts/observe-other-runtime.sh").plain();
-        script.extend(["[ -e ", node_proxy::REMOVAL, " ] && echo removable=yes\n"]);
+        script.extend(["[ -e ", REMOVAL, " ] && echo removable=yes\n"]);
     }
     if node.role != NodeRole::LoadBalancer {
         script += CUT_SHORT;
@@ -235,7 +240,7 @@ fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObser
         containers: all("task").collect(),
         archives: all("archive").collect(),
         images: all("image").collect(),
-        has_removable_proxy: value("removable").is_some(),
+        has_removable_services: value("removable").is_some(),
         // At a boot they start before kubelet.
         stopped_units: all("stopped")
             .filter(|_| kubelet || value("balancing").is_some())

@@ -154,7 +154,7 @@ pub struct NodeObservation {
     /// The node's backups. Observed only if the plan has backups.
     pub backups: Backups,
     /// Whether regent has given the node a proxy although it is adopted.
-    pub has_removable_proxy: bool,
+    pub has_removable_services: bool,
     /// The units of the node's API proxy that should run, and do not.
     pub stopped_units: Vec<String>,
     /// On a load balancer whose haproxy and keepalived run with their current files: the SHA-256 of the CA certificate

@@ -2,6 +2,7 @@
 
 pub mod assembled;
 pub(crate) mod history;
+pub mod offsite;
 mod opened;
 
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use camino::Utf8PathBuf;
 use serde::{Deserialize, Serialize, de};
 
-pub use opened::{BackupError, OpenedBackup};
+pub use opened::{Archive, BackupError, OpenedBackup};
 
 use regent_clients::kubernetes;
 use regent_infra::node::Command;
@@ -18,12 +19,12 @@ use regent_model::event::chain;
 use regent_model::name::{ClusterName, NodeName};
 use regent_model::plan::render::backup::{prune, rejected, script};
 use regent_model::plan::{BackupPlan, NodePlan, Plan};
-use regent_model::sha256::Sha256;
 
-use crate::ReconcileError;
 use crate::actions::control_plane;
 use crate::lookup::{node_file, planned, run_script, session};
 use crate::operations::adopted::{self, LENT};
+use crate::spooled::spool_error;
+use crate::{ReconcileError, Spooled};
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -54,16 +55,21 @@ pub struct Backup {
 ///
 /// # Errors
 /// When no control-plane node is fully joined, the backup cannot be made or read, or a restore would refuse it.
-pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
+pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Spooled), ReconcileError> {
     let (node, backup) = make(site).await?;
     let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
-    let read = read.deadline(BACKUP_TIMEOUT).at_most(usize::MAX);
-    let file = read.run_bytes().await?;
-    if Sha256::of(&file).to_string() != backup.sha256 || !file.starts_with(AGE_HEADER) {
+    let file = Spooled::output_of(read.deadline(BACKUP_TIMEOUT)).await?;
+    let sum = file.sha256().map_err(spool_error)?;
+    if sum.to_string() != backup.sha256 || !is_encrypted(&file) {
         let what = format!("the backup from {node} was corrupted in transfer");
         return Err(ReconcileError::Mismatch(what));
     }
     Ok((node, backup, file))
+}
+
+fn is_encrypted(file: &Spooled) -> bool {
+    let (start, _) = file.split_at(AGE_HEADER.len() as u64);
+    start.to_vec().is_ok_and(|start| start == AGE_HEADER)
 }
 
 /// Makes and keeps a backup on a control-plane node. If one node fails, for example because its disk is full
@@ -94,13 +100,10 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     };
     let cluster = &site.plan.cluster;
     let made = command(site, node, plan).await?.stdin(record);
-    // The output contains the cluster's keys; `run_bytes` keeps it out of errors.
-    let output = made
-        .deadline(BACKUP_TIMEOUT)
-        .at_most(usize::MAX)
-        .run_bytes()
-        .await?;
-    let (archive, last_line) = split(&output);
+    let output = Spooled::output_of(made.deadline(BACKUP_TIMEOUT)).await?;
+    let (_, end) = output.split_at(output.size().saturating_sub(4096));
+    let end = end.to_vec().map_err(spool_error)?;
+    let last_line = last_line(&end);
     let mut backup = parse_result(&String::from_utf8_lossy(last_line), cluster).map_err(|why| {
         ReconcileError::Mismatch(format!(
             "cannot read the result of the backup script on {node}: {why}"
@@ -108,7 +111,7 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     })?;
     let name = backup.path.file_name().unwrap_or_default();
     let session = session(site, node)?;
-    match check(site, name, archive) {
+    match check(site, name, &output) {
         Ok(kubernetes) => {
             run_script(site, node, prune(&site.plan.layout, cluster, plan, name)).await?;
             backup.kubernetes = kubernetes;
@@ -148,20 +151,20 @@ async fn command(
     Ok(session.command(["sh", "-c", &run]))
 }
 
-/// Splits the script's output into the archive and the last line. A tar archive ends with zero bytes.
-fn split(output: &[u8]) -> (&[u8], &[u8]) {
-    let end = output.iter().rposition(|byte| *byte == 0);
-    output.split_at(end.map_or(0, |last| last + 1))
+/// What the script has printed after the archive. A tar archive ends with zero bytes.
+fn last_line(output: &[u8]) -> &[u8] {
+    output.rsplit(|byte| *byte == 0).next().unwrap_or_default()
 }
 
 /// Runs the restore's checks on an unencrypted backup, and returns its Kubernetes version.
 ///
 /// During an `up` the node may still match the earlier plan or already the new one. A backup that fits either can be
 /// restored.
-fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError> {
+fn check(site: &Site, name: &str, tar: &Spooled) -> Result<String, BackupError> {
+    let archive = Archive::read(name.into(), tar)?;
     let trusted = kubernetes::authority(&site.kubeconfig());
     let read = |plan: &Plan| {
-        let opened = OpenedBackup::read_any_version(name.into(), archive, plan, trusted.as_deref());
+        let opened = OpenedBackup::open(name.into(), &archive, plan, trusted.as_deref());
         opened.map(|opened| opened.about.kubernetes)
     };
     read(&site.plan).or_else(|error| {

@@ -50,7 +50,7 @@ pub async fn confirm_traffic(site: &Site) -> Result<Outcome, ReconcileError> {
 }
 
 /// Repeats `checks` until all pass, or until it returns problems that waiting cannot solve.
-async fn until_all_pass(
+pub(super) async fn until_all_pass(
     site: &Site,
     timeout: Duration,
     mut checks: impl AsyncFnMut() -> Result<Vec<Check>, Vec<String>>,

@@ -19,7 +19,7 @@ use crate::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::operations::reconfiguration::{self, Pending};
 use crate::{Action, Outcome, ReconcileError, Refusal};
 
-const QUOTA: &str = "quota-backend-bytes";
+pub(super) const QUOTA: &str = "quota-backend-bytes";
 
 pub(crate) const MAKE_ROOM: &str =
     "run `regent etcd defrag`, or raise `quota-backend-bytes` under `kubeadm.extraArgs.etcd`";

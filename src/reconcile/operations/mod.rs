@@ -10,6 +10,7 @@ mod forecast;
 mod intermediate_plan;
 mod phases;
 pub(super) mod preview;
+pub(super) mod reboot;
 pub(super) mod reconfiguration;
 pub(super) mod recreation;
 pub(super) mod replace;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use regent_clients::etcd::MemberStatus;
 use regent_clients::kubernetes::Kubernetes;
 use regent_infra::provider::DomainState;
@@ -11,12 +13,13 @@ use regent_infra::site::Site;
 use regent_model::config;
 use regent_model::event::chain;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::plan::{BackupPlan, NodePlan, NodeRole, Plan};
 use serde::Serialize;
 
 use crate::actions::addons;
 use crate::observe::state::{NodeObservation, ObservedState};
 use crate::observe::{ObserveTimeouts, observe};
+use crate::operations::etcd_quota::QUOTA;
 use crate::{Check, ReconcileError, add_end_to_end_checks};
 
 /// The cluster at a glance.
@@ -32,6 +35,9 @@ pub struct Status {
     /// `etcd`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub etcd: BTreeMap<String, &'static str>,
+    /// etcd as a whole. `None` if only the API servers can reach it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd_summary: Option<EtcdSummary>,
     /// Every health check.
     pub checks: Vec<Check>,
     /// Every certificate that kubeadm and kubelets made, node by node.
@@ -45,6 +51,21 @@ pub struct Status {
     /// Backups, where the plan has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<Backups>,
+}
+
+/// etcd as a whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdSummary {
+    /// How many voting members it should have.
+    pub members: usize,
+    /// How many of them answer.
+    pub answering: usize,
+    pub quorum: bool,
+    /// The size of the largest member's database.
+    pub database_bytes: Option<u64>,
+    /// The size at which it refuses writes. Unknown for an etcd that regent did not create.
+    pub quota_bytes: Option<u64>,
 }
 
 /// The control plane endpoint.
@@ -81,6 +102,10 @@ pub struct Expiry {
 pub struct Backups {
     /// The name of the newest, which says when it was made.
     pub newest: Option<String>,
+    /// When it was made.
+    pub made: Option<Timestamp>,
+    /// The planned time between backups.
+    pub interval_seconds: u64,
     /// The node that keeps it.
     pub node: Option<NodeName>,
     /// Nodes whose last try failed.
@@ -112,22 +137,25 @@ pub struct NodeStatus {
 
 /// Observes the cluster. Anything that does not answer promptly is left out.
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
-    let timeouts = ObserveTimeouts::for_status(&site.plan);
-    let mut result = observe(site, kubernetes, timeouts).await;
-    if result
-        .as_ref()
-        .is_ok_and(|observed| etcd_may_be_slow(&site.plan, observed))
-    {
-        let etcd = ObserveTimeouts::of(&site.plan).etcd;
-        result = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
+    let look = async |timeouts| {
+        let mut observed = Box::pin(observe(site, kubernetes, timeouts)).await?;
+        add_end_to_end_checks(site, kubernetes, &mut observed).await;
+        Ok(observed)
+    };
+    let mut result = look(ObserveTimeouts::for_status(&site.plan)).await;
+    if result.as_ref().is_ok_and(|it| may_be_slow(&site.plan, it)) {
+        result = look(ObserveTimeouts::of(&site.plan)).await;
     }
-    match result {
-        Ok(mut observed) => {
-            add_end_to_end_checks(site, kubernetes, &mut observed).await;
-            of(&site.plan, &observed)
-        }
-        Err(error) => silent(&error),
-    }
+    result.map_or_else(|error| silent(&error), |observed| of(&site.plan, &observed))
+}
+
+/// Whether a check may have failed only because an answer was late, as on a busy host. A node that is known to be off
+/// explains every failure but that of the other members of etcd.
+fn may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
+    let is_off = |node: &NodePlan| {
+        !node.kind().is_host() && observed.domain(&node.name) != DomainState::Running
+    };
+    !observed.healthy() && !plan.nodes.iter().any(is_off) || etcd_may_be_slow(plan, observed)
 }
 
 /// True if etcd may only have been too slow for the short timeout: a majority answers, but there was no quorum in time
@@ -140,6 +168,36 @@ fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
     };
     let missing = !etcd.quorum || plan.etcd_nodes().any(silent);
     missing && etcd.can_agree()
+}
+
+/// Whether etcd has a quorum now.
+pub async fn has_quorum(site: &Site) -> bool {
+    crate::observe::observe_etcd(site, &[]).await.quorum
+}
+
+impl Status {
+    /// Whether every check passes.
+    pub fn is_healthy(&self) -> bool {
+        self.checks.iter().all(Check::ok)
+    }
+}
+
+fn summary(plan: &Plan, observed: &ObservedState) -> EtcdSummary {
+    let etcd = &observed.etcd;
+    let quota = plan
+        .extra_args
+        .etcd
+        .get(QUOTA)
+        .and_then(|it| it.parse().ok());
+    // etcd reads 0 as its default of 2 GiB.
+    let quota = quota.filter(|bytes| *bytes > 0).unwrap_or(2 << 30);
+    EtcdSummary {
+        members: etcd.voters().count().max(plan.members().len()),
+        answering: etcd.voters().filter(|it| etcd.answers(it)).count(),
+        quorum: etcd.quorum,
+        database_bytes: etcd.statuses.values().map(|it| it.size).max(),
+        quota_bytes: plan.existing_etcd.is_none().then_some(quota),
+    }
 }
 
 pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
@@ -171,11 +229,13 @@ pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
             warning: plan.warning(),
         }),
         etcd: existing(plan, observed),
+        etcd_summary: (!observed.etcd_answers_only_api_servers(plan))
+            .then(|| summary(plan, observed)),
         checks: observed.checks.clone(),
         certificates: expiries(observed, |guest| &guest.certificates).collect(),
         authorities: authorities(observed),
         behind: behind(plan, observed),
-        backups: plan.backup.as_ref().map(|_| backups(observed)),
+        backups: plan.backup.as_ref().map(|backup| backups(backup, observed)),
     }
 }
 
@@ -217,15 +277,22 @@ fn behind(plan: &Plan, observed: &ObservedState) -> Vec<String> {
     others.map(|node| node.name.clone()).collect()
 }
 
-fn backups(observed: &ObservedState) -> Backups {
+fn backups(plan: &BackupPlan, observed: &ObservedState) -> Backups {
     let guests = || {
         let names = observed.nodes.keys();
         names.filter_map(|name| Some((name, &observed.guest(name)?.backups)))
     };
     let newest = guests().max_by_key(|(_, kept)| &kept.newest);
     let newest = newest.filter(|(_, kept)| kept.newest.is_some());
+    let name = newest.and_then(|(_, kept)| kept.newest.clone());
+    let time =
+        |name: &String| DateTime::strptime("%Y%m%dT%H%M%SZ.age", name.rsplit('-').next()?).ok();
     Backups {
-        newest: newest.and_then(|(_, kept)| kept.newest.clone()),
+        made: name
+            .as_ref()
+            .and_then(|it| Offset::UTC.to_timestamp(time(it)?).ok()),
+        interval_seconds: plan.every.duration().as_secs(),
+        newest: name,
         node: newest.map(|(name, _)| name.clone()),
         failed: guests()
             .filter(|(_, kept)| kept.failed)

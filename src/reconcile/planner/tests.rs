@@ -379,7 +379,7 @@ fn an_adopted_node_is_configured_only_to_get_or_lose_its_proxy() {
     assert!(!configures(&stock, &observed) && configures(&fast, &observed));
     configured(&mut observed, &fast);
     change(&mut observed, "server1", |guest| {
-        guest.has_removable_proxy = true;
+        guest.has_removable_services = true;
     });
     assert!(configures(&stock, &observed) && !configures(&fast, &observed));
 }

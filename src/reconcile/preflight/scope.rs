@@ -22,6 +22,8 @@ pub(crate) struct Request<'a> {
     pub(crate) recreate: Vec<NodeName>,
     /// Whether they are recreated for a new image.
     pub(crate) renewal: bool,
+    /// Nodes to drain and reboot.
+    pub(crate) reboot: Vec<NodeName>,
     /// Whether clients may use an API that the wanted version does not serve.
     pub(crate) removed_apis: bool,
     /// Nodes whose disks are set aside, not deleted.
@@ -35,6 +37,7 @@ impl<'a> Request<'a> {
             wanted,
             recreate: Vec::new(),
             renewal: false,
+            reboot: Vec::new(),
             removed_apis: false,
             lost: BTreeSet::new(),
         }
@@ -67,7 +70,8 @@ pub(super) struct Scope<'a> {
     pub(super) upgraded: BTreeSet<NodeName>,
     /// Nodes whose settings change in place.
     pub(super) reconfigured: BTreeSet<NodeName>,
-    /// Leaving and upgraded nodes that are Ready, and so have their pods evicted.
+    rebooted: &'a [NodeName],
+    /// Leaving, upgraded and rebooted nodes that are Ready, and so have their pods evicted.
     pub(super) drained: BTreeSet<NodeName>,
     /// Nodes that are created, new or after leaving.
     pub(super) joining: BTreeSet<NodeName>,
@@ -140,7 +144,7 @@ impl<'a> Scope<'a> {
             .filter(|it| it.ready)
             .map(|it| &*it.name)
             .collect();
-        let drained = leaving.keys().chain(&upgraded);
+        let drained = leaving.keys().chain(&upgraded).chain(&request.reboot);
         let drained = drained.filter(|name| ready.contains(name.as_str()));
         let is_new = |node: &&NodePlan| {
             let is_recorded = before
@@ -158,6 +162,7 @@ impl<'a> Scope<'a> {
             drained: drained.cloned().collect(),
             leaving,
             upgraded,
+            rebooted: &request.reboot,
             reconfigured: (reconfiguration::pending(record, wanted).iter())
                 .map(|pending| pending.node.name.clone())
                 .collect(),
@@ -182,7 +187,7 @@ impl<'a> Scope<'a> {
 
     /// Whether pods are evicted or disks deleted.
     pub(super) fn is_disruptive(&self) -> bool {
-        !self.leaving.is_empty() || !self.upgraded.is_empty()
+        !self.leaving.is_empty() || !self.upgraded.is_empty() || !self.rebooted.is_empty()
     }
 
     /// Whether the cluster's version changes.

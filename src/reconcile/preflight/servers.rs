@@ -44,6 +44,8 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>, nodes: &[NodeStatus]) 
     let refusals = on_nodes(of_hosts).await.concat();
     let mut added = scope.created();
     added.retain(|node| node.kind() == NodeKind::Host && recorded.node(&node.name).is_none());
+    // A lost server's Node stays Ready for a while.
+    added.retain(|node| !scope.is_lost(&node.name));
     let nodes = NodeStatus::by_name(nodes);
     let namesakes = added
         .into_iter()

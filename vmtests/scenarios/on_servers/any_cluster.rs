@@ -78,7 +78,7 @@ fn after(
     }
     adopt(servers, FIRST)?;
     servers.is_unchanged()?;
-    contains(servers.run("status")?, "server1")?;
+    contains(servers.status_with("")?, "server1")?;
     let findings = findings(servers)?;
     contains(&findings, "etcd").and(lacks(&findings, "error:"))?;
     servers.shell("regent probe --for 1s --kubeconfig $(regent kubeconfig --path)")?;
@@ -153,7 +153,7 @@ pub fn adopt_updates_the_version_in_an_existing_file(servers: &Servers) -> Resul
 
 pub fn an_etcd_outside_kubeadm_only_rules_out_new_members(servers: &Servers) -> Result {
     after(servers, "keep_etcd_outside", false, || {
-        contains(servers.run("status --json")?, ":2379\":\"leader\"")?;
+        contains(servers.status_with("--json")?, ":2379\":\"leader\"")?;
         write_moved(
             servers,
             &format!("  machines: [{{address: {SECOND}, name: server2}}]\n"),

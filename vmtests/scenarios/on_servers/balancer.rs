@@ -152,7 +152,7 @@ pub fn an_adopted_node_is_swapped_beside_autoscaled_coredns(servers: &Servers) -
     servers.has_nodes("server1 server3 server4")?;
     servers.has_stored("kept")?;
     contains(
-        servers.run("status")?,
+        servers.status_with("")?,
         &format!("{BALANCER}:8443, on an external load balancer"),
     )?;
     equal(coredns(servers, ".spec.replicas}{.spec.strategy")?, before)?;

@@ -112,7 +112,7 @@ pub fn one_node_is_converted_by_its_entry(servers: &Servers) -> Result {
         servers.get("nodes -l example.org/rack=b", ".items[*].metadata.name")?,
         "server2",
     )?;
-    contains(servers.run("status")?, "server2 (m2)")?;
+    contains(servers.status_with("")?, "server2 (m2)")?;
     servers.run("logs master2 --unit kubelet --lines 1")?;
     servers.on(2, "systemctl is-active kubelet")?;
     pods_reach_the_lan(servers)?;
@@ -152,7 +152,7 @@ pub fn a_server_leaves_from_the_middle_of_the_list(servers: &Servers) -> Result 
     servers.edit(&format!("{SECOND}, "), "")?;
     servers.run("up")?;
     servers.has_nodes("server1 server3")?;
-    contains(servers.run("status")?, "server3 (m3)")?;
+    contains(servers.status_with("")?, "server3 (m3)")?;
     delete_kept_files(servers)?;
     servers.is_as_before(2)?;
     servers.is_unchanged()?;
@@ -171,7 +171,7 @@ pub fn a_released_load_balancer_is_converted(servers: &Servers) -> Result {
     servers.on(2, "systemctl is-active regent-node")?;
     servers.edit(SECOND, &format!("{{address: {SECOND}, install: host}}"))?;
     servers.run("up")?;
-    contains(servers.run("status")?, "server2 (lb1)")?;
+    contains(servers.status_with("")?, "server2 (lb1)")?;
     servers.is_unchanged()?;
     servers.run_confirmed("down")?;
     delete_kept_files(servers)?;

@@ -55,7 +55,7 @@ pub fn an_unusual_cluster_is_adopted_and_backed_up(servers: &Servers) -> Result 
     )?;
     contains(printed(&servers.output("plan")?), "overlaps network.cidr")?;
     servers.is_unchanged()?;
-    servers.run("status")?;
+    servers.status_with("")?;
     servers.store("before")?;
     enable_backups(servers)?;
     servers.run("up")?;

@@ -213,7 +213,7 @@ pub fn a_kubelet_that_is_ahead_of_the_control_plane_is_a_finding(servers: &Serve
     let skew = format!("does not support the newer kubelet {VERSION} on server1");
     // The new kubelet restarts the static pods.
     eventually_within(RECOVERED, || {
-        contains(servers.run("status")?, &skew)?;
+        contains(servers.status_with("")?, &skew)?;
         servers.refuses("doctor --cluster", 1, &[&skew]).map(drop)
     })
 }

@@ -14,7 +14,7 @@ use regent_store::image::NodeImage;
 use super::Lab;
 use super::enter::{hosts, machines};
 use crate::lab::record::Record;
-use crate::lab::{ActiveFault, LabError, LabPaths, LockFile, remote};
+use crate::lab::{ActiveFault, AppliedFile, LabError, LabPaths, LockFile, Rebooting, remote};
 
 impl Lab {
     /// The lab's record as this process last saw it.
@@ -194,6 +194,29 @@ impl Lab {
     /// Forgets the recorded labels and taints: the new Node has them, or no Node will come.
     pub fn forget_settings(&self, node: &NodeName) -> Result<(), LabError> {
         self.change(|record| drop(record.labels_and_taints.remove(node)))
+    }
+
+    /// Records the progress of a reboot, or that it has finished.
+    pub fn record_reboot(&self, progress: Option<Rebooting>) -> Result<(), LabError> {
+        self.change(|record| record.rebooting = progress)
+    }
+
+    /// Records the file that is being applied, if the lab has a record. This process need not hold the lab.
+    pub fn record_applied_file(paths: &LabPaths, file: AppliedFile) -> Result<(), LabError> {
+        let _lock = lock_record(paths)?;
+        let is_new = |record: &Record| {
+            record
+                .applied
+                .as_ref()
+                .is_none_or(|it| it.sha256 != file.sha256)
+        };
+        match Record::read(paths)?.filter(is_new) {
+            Some(mut record) => {
+                record.applied = Some(file);
+                record.write(paths)
+            }
+            None => Ok(()),
+        }
     }
 
     fn recorded(&self) -> MutexGuard<'_, Record> {

@@ -24,7 +24,7 @@ impl Record {
     }
 
     /// Every plan in the record.
-    pub(super) fn plans_mut(&mut self) -> impl Iterator<Item = &mut Plan> {
+    pub(in crate::lab) fn plans_mut(&mut self) -> impl Iterator<Item = &mut Plan> {
         let operation = self.operation.as_mut();
         let begun = operation.map(|operation| [&mut operation.target, &mut operation.before]);
         begun
@@ -34,7 +34,7 @@ impl Record {
             .flatten()
     }
 
-    fn take_ways(&mut self, plan: &Plan) {
+    pub(in crate::lab) fn take_ways(&mut self, plan: &Plan) {
         let take = |old: &mut MachineAddress| {
             let mut planned = plan.nodes.iter().filter_map(|node| node.machine.as_ref());
             if let Some(new) = planned.find(|new| new.address == old.address) {

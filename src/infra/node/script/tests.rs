@@ -85,6 +85,20 @@ proptest! {
     }
 
     #[test]
+    fn output_can_be_taken_while_it_arrives(noise in bytes(), lines in vec(bytes(), 0..12), chunk in 1..400_usize) {
+        let (frame, output) = (Frame::new(), lines.concat());
+        let start = format!("\n{}\n", frame.start_line()).into_bytes();
+        let end = format!("\n{} end 0\n", frame.marker).into_bytes();
+        let (mut stream, mut taken) = (frame.capture().stdout, Vec::new());
+        for chunk in [noise.repeat(3), start, output.clone(), end].concat().chunks(chunk) {
+            stream.feed(chunk);
+            taken.extend(stream.take_settled());
+        }
+        prop_assert!(stream.bytes.len() <= 256);
+        prop_assert_eq!((stream.status, [taken, stream.bytes].concat()), (Some(0), output));
+    }
+
+    #[test]
     fn a_reason_has_no_control_characters(stream in bytes()) {
         let reason = reason(&stream).unwrap_or_default();
         prop_assert!(reason.chars().all(|c| c == '\t' || !c.is_control()));

@@ -22,8 +22,9 @@ end_outage() { [ ! -f /run/regent-outage/outage.sh ] || sh /run/regent-outage/ou
 release() {
 	end_outage
 	kubeadm reset --force --cert-dir "$1" --skip-phases=remove-etcd-member >/dev/null
-	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade /var/lib/regent/settings-before
-	[ ! -f /etc/regent/remove-api-proxy ] || sh /etc/regent/remove-api-proxy
+	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade /var/lib/regent/settings-before \
+		/var/lib/regent/cluster-record
+	[ ! -f /etc/regent/remove-services ] || sh /etc/regent/remove-services
 	forget
 	systemctl stop kubelet
 	for program in kubeadm kubectl kubelet; do

@@ -3,7 +3,7 @@
 
 # What regent's commands leave in /var/lib/regent. Backups, volumes, and the state of a regent that runs on this server
 # are there too, and stay.
-REGENT_FILES='configured *.sums images lent pki archive.part data.* .backup.* restore.db renewing signing-since etcd-patch*
+REGENT_FILES='configured *.sums images lent pki archive.part data.* .backup.* restore.db renewing renewal-unfinished cluster-record* signing-since etcd-patch*
 	etcd-before-upgrade manifests-before-upgrade upgraded-binaries settings settings-before kept-during-reset.tar'
 
 # Earlier copies of etcd's data. They stay until the whole cluster is removed.

@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// An existing server.
 #[derive(derive_more::Debug)]
-pub(in crate::provider) struct Machine {
+pub(crate) struct Machine {
     login: Login,
     /// The kind of the server's node.
     pub(super) kind: NodeKind,
@@ -67,11 +67,7 @@ pub(super) struct NodeStatus {
 }
 
 impl Machine {
-    pub(in crate::provider) fn new(
-        address: &MachineAddress,
-        kind: NodeKind,
-        owner: String,
-    ) -> Self {
+    pub(crate) fn new(address: &MachineAddress, kind: NodeKind, owner: String) -> Self {
         Self {
             login: Login::from(address),
             kind,
@@ -82,7 +78,7 @@ impl Machine {
     }
 
     /// Calls a function of a script whose first argument names one, and returns its output.
-    pub(super) fn call(&self, script: &str, doing: &'static str, function: &str) -> Result<String> {
+    pub(crate) fn call(&self, script: &str, doing: &'static str, function: &str) -> Result<String> {
         let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
         if let Shell::Unreached(since, said) = &*shell
             && since.elapsed() < RETRY_DELAY

@@ -18,8 +18,9 @@ use super::{
 
 pub use container::way_in;
 pub use host::{HostSettings, Installation, SERVER_PROXY, UNINSTALL, inspection};
-use machine::Machine;
+pub(crate) use machine::Machine;
 pub use machine::way_to_host;
 pub(super) use nodes::Machines;
 pub use outage::OUTAGE_DIR;
 pub(super) use sweep::sweep;
+pub use sweep::uninstall;

@@ -10,6 +10,17 @@ use super::machine::{ADOPTED, SetAside, owner};
 use super::{Machine, ProviderError};
 use crate::lab::LabLocation;
 
+/// Removes a host node from its server, which the record need not name. Volumes and set-aside etcd data stay.
+pub fn uninstall(
+    lab: &crate::lab::Lab,
+    node: &NodeName,
+    server: &regent_model::config::MachineAddress,
+    events: &Events,
+) -> Result<(), ProviderError> {
+    let machine = Machine::new(server, NodeKind::Host, owner(lab.id(), node));
+    machine.uninstall(node, &lab.paths().kubeconfig(), SetAside::Keep, events)
+}
+
 /// Removes a lab's nodes from their servers. Adopted nodes stay.
 ///
 /// # Errors

@@ -34,8 +34,13 @@ pub(super) fn node_files(
     if plan.lets_step_aside(node) {
         files.extend(render::step_aside::files(plan, node));
     }
+    if render::renewal::runs_on(plan, node) {
+        files.extend(render::renewal::files(plan, node));
+    }
     if node.kind().is_installed_by_regent() {
         add_installation(plan, node, listings, &mut files);
+    } else if !files.is_empty() {
+        files.push(render::removal());
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files

@@ -104,6 +104,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, files: ReferencedFiles) -> Plan 
         tuning: spec.load_balancer.tuning,
         pod_failover: spec.effective_pod_failover(),
         certificates: spec.certificates,
+        renews_certificates: control_plane.renew_certificates,
         driver,
         slowdown: spec.hypervisor.slowdown,
         disk_mib: spec.hypervisor.disk.map(|size| size.0 >> 20),
@@ -172,6 +173,8 @@ fn backup(spec: &ClusterSpec) -> Option<BackupPlan> {
         every: backup.every,
         keep: backup.keep,
         to: backup.to.clone(),
+        s3: backup.s3.clone(),
+        s3_region: backup.s3_region.clone(),
     })
 }
 

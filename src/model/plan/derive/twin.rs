@@ -57,6 +57,10 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     twin.cluster = plan.cluster.twin();
     // The host's ports and the context belong to the original.
     twin.access = crate::plan::AccessPlan::default();
+    // So does the bucket.
+    if let Some(backup) = &mut twin.backup {
+        (backup.s3, backup.s3_region) = (None, None);
+    }
     if plan.connect != Connect::Private {
         (twin.connect, twin.driver, twin.slowdown) = (Connect::Private, Driver::Lxc, 1);
     }

@@ -1,7 +1,8 @@
 //! Backups: the script that makes one on a control-plane node, and the timer that runs it.
 
 use super::fill;
-use crate::config::layout::CERTIFICATES_DIR;
+use crate::config::Bucket;
+use crate::config::layout::{CERTIFICATES_DIR, CLUSTER_RECORD};
 use crate::name::ClusterName;
 use crate::plan::{BackupPlan, Layout};
 
@@ -75,7 +76,7 @@ pub const FILES_OF_KUBEADM: &str = "kubernetes.tar";
 /// containerd's registry configuration below `/etc`. That tar file includes it if it exists.
 pub const REGISTRIES: &str = "containerd/certs.d";
 
-/// The lab's record, within a backup that regent requested.
+/// The lab's record, within the archive. A scheduled backup has it only on servers.
 pub const RECORD: &str = "record.json";
 
 /// The SHA-256 of all other files in the archive, in `sha256sum` format.
@@ -118,6 +119,26 @@ fn about_layout(layout: &Layout) -> String {
 
 /// Deletes this cluster's oldest backups. It always keeps `$name`, even if the clock was ahead when the others were made.
 const PRUNE: &str = r#"ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done"#;
+
+/// The file from which a node's scripts read the key for S3.
+pub const S3_KEY_FILE: &str = "/etc/regent/s3-key";
+
+/// Returns the shell function `s3`, with the commands of `backup/s3.sh`, if the backups go to a bucket.
+pub fn s3_function(plan: &BackupPlan) -> Option<String> {
+    let bucket = plan.s3.as_ref()?;
+    let region = plan.s3_region.as_deref().unwrap_or(bucket.region());
+    let (Bucket { url, prefix }, script) = (bucket, include_str!("backup/s3.sh"));
+    Some(format!(
+        "s3() (\nset -- {url} '{prefix}' {region} {S3_KEY_FILE} \"$@\"\n{script})\n"
+    ))
+}
+
+/// The lines with which the timer uploads the backup `$name`. The nodes' timers differ by less than the period.
+fn upload(plan: &BackupPlan) -> String {
+    let seconds = plan.every.duration().as_secs() * 3 / 4;
+    let call = |function| format!("\n{function}s3 store \"$to/$name\" \"$name\" $keep {seconds}");
+    s3_function(plan).map(call).unwrap_or_default()
+}
 
 /// The file name of the last backup that failed its checks. It is kept for its etcd snapshot, and does not count as a
 /// backup.
@@ -166,7 +187,8 @@ pub fn script(layout: &Layout, cluster: &ClusterName, plan: &BackupPlan) -> Stri
             ("id", &id_for(layout).trim_end()),
             ("inspect", &inspect_for(layout)),
             ("pack", &pack_for(layout)),
-            ("prune", &PRUNE),
+            ("prune", &(PRUNE.to_owned() + &upload(plan))),
+            ("cluster_record", &CLUSTER_RECORD),
             ("about", &ABOUT),
             ("files_of_kubeadm", &FILES_OF_KUBEADM),
             ("record", &RECORD),

@@ -32,9 +32,6 @@ pub const REDIRECT: [&str; 3] = [
     "/etc/regent/api-proxy/redirect.nft",
 ];
 
-/// The script that removes all this from an adopted node. A node that regent installed has a record for that.
-pub const REMOVAL: &str = "/etc/regent/remove-api-proxy";
-
 /// A script that prints `proxy` or `direct`: how a node's pods reach the API, once it has a proxy.
 pub const PODS_WAY: &str = include_str!("node_proxy/print-pods-way.sh");
 
@@ -65,7 +62,5 @@ pub(crate) fn files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     ];
     let filled = templates.map(|(path, text)| PlannedFile::new(path, fill(text, values)));
     let config = PlannedFile::new(config, haproxy::of_node_proxy(plan, node, ADMIN_SOCKET));
-    let removal = PlannedFile::new(REMOVAL, include_str!("node_proxy/remove.sh").to_owned());
-    let removal = (!node.kind().is_installed_by_regent()).then_some(removal);
-    filled.into_iter().chain([config]).chain(removal).collect()
+    filled.into_iter().chain([config]).collect()
 }

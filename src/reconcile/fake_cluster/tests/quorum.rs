@@ -205,7 +205,7 @@ fn a_backup_restores_a_cluster_without_data() {
 }
 
 /// Runs `regent backup` with `keep: 1`. The real script runs; stand-ins for age and etcdctl come first in its `PATH`.
-async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
+async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, crate::Spooled), ReconcileError> {
     const AGE: &str = "#!/bin/sh\necho age-encryption.org/v1 >\"$4\"\n";
     const ETCDCTL: &str = "#!/bin/sh\ncase $* in *' save '*) echo snapshot >etcd.db ;; esac\n";
     let mut site = bench.site();
@@ -226,6 +226,8 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
         every: "1h".parse().unwrap(),
         keep: 1,
         to: "/var/lib/regent/backups".into(),
+        s3: None,
+        s3_region: None,
     });
     back_up(&site).await
 }

@@ -1,6 +1,7 @@
 //! Backups that are assembled and encrypted on this machine. The node only streams its files and a snapshot, so it
 //! needs none of regent's binaries, and may have any version, architecture, runtime and etcd topology.
 
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::process::Stdio;
 
 use base64::Engine as _;
@@ -18,14 +19,14 @@ use regent_model::plan::render::backup::{
 use regent_model::plan::{BackupPlan, Plan};
 use regent_model::sha256::Sha256;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt as _;
 
 use super::opened::{has_valid_checksum, version_in};
-use super::{AGE_HEADER, BACKUP_TIMEOUT, Backup, check};
-use crate::ReconcileError;
+use super::{BACKUP_TIMEOUT, Backup, check, is_encrypted};
 use crate::actions::control_plane::{ASK, is_foreign};
-use crate::lookup::{node_file, session};
+use crate::lookup::session;
 use crate::observe::node::API_FLAG;
+use crate::spooled::spool_error;
+use crate::{ReconcileError, Spooled};
 
 /// The API server's keys that are outside `/etc/kubernetes`, within the archive. A restore does not read them.
 const OUTSIDE: &str = "outside.tar";
@@ -33,14 +34,14 @@ const OUTSIDE: &str = "outside.tar";
 /// The status of the snapshot script on a node that has no client for etcd.
 const NO_CLIENT: u32 = 127;
 
-/// An encrypted backup in memory.
+/// An encrypted backup on this machine.
 #[derive(Debug)]
 pub struct Assembled {
     /// The node that supplied its contents.
     pub node: NodeName,
     /// Its description. The path is where the node keeps a copy, if it does.
     pub backup: Backup,
-    pub content: Vec<u8>,
+    pub content: Spooled,
     /// Why regent could not restore it. Its snapshot is intact in any case.
     pub obstacle: Option<String>,
 }
@@ -82,12 +83,11 @@ pub async fn keep_copy(
 ) -> Result<(), ReconcileError> {
     let (node, path) = (session(site, &made.node)?, &made.backup.path);
     // etcd may share that disk, and exits when it is full.
-    let needed = (made.content.len() >> 20) + 256;
+    let needed = (made.content.size() >> 20) + 256;
     let has_room = script_file!("../../scripts/require-free-space.sh");
     let has_room = has_room.with_arguments([plan.to.to_string(), needed.to_string()]);
     node.script(has_room).run().await?;
-    let file = node_file(path.clone(), 0o600, made.content.clone());
-    node.push(&[file]).await?;
+    made.content.send(node, path).await?;
     let name = path.file_name().unwrap_or_default();
     let prune = prune(&site.plan.layout, &site.plan.cluster, plan, name);
     node.script(prune).run().await?;
@@ -121,7 +121,7 @@ async fn assemble_from(
     let Some(stream) = stream_snapshot(node).await? else {
         return Ok(None);
     };
-    let (revision, snapshot) = read_snapshot(&stream).map_err(|why| mismatch(&why))?;
+    let (revision, snapshot) = read_snapshot(&stream).map_err(|why| mismatch(&why.to_string()))?;
     drop(stream);
 
     let at = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
@@ -140,12 +140,11 @@ async fn assemble_from(
     };
     let members = vec![
         (ABOUT, format!("{about}\n").into_bytes()),
-        (SNAPSHOT, snapshot),
         (FILES_OF_KUBEADM, files),
         (OUTSIDE, outside),
         (RECORD, std::fs::read(&path).map_err(failed)?),
     ];
-    let archive = archive(members).map_err(failed)?;
+    let archive = archive(members, snapshot).map_err(spool_error)?;
     let name = format!("{cluster}-{id}-{at}.age");
     let obstacle = check(site, &name, &archive).err();
     let content = encrypt(age, plan, &archive).await?;
@@ -153,7 +152,7 @@ async fn assemble_from(
         node: node.name().clone(),
         backup: Backup {
             path: plan.to.join(name),
-            sha256: Sha256::of(&content).to_string(),
+            sha256: content.sha256().map_err(spool_error)?.to_string(),
             revision,
             kubernetes,
         },
@@ -163,107 +162,116 @@ async fn assemble_from(
 }
 
 /// The output of the snapshot script, or `None` if the node has no client for etcd. No error contains that output.
-async fn stream_snapshot(node: &Node) -> Result<Option<Vec<u8>>, ReconcileError> {
+async fn stream_snapshot(node: &Node) -> Result<Option<Spooled>, ReconcileError> {
     let script = script_file!("../../scripts/stream-etcd-snapshot.sh").plain();
     let command = node.script(format!(": stream an etcd snapshot\n{API_FLAG}{script}"));
-    let command = command.deadline(BACKUP_TIMEOUT).at_most(usize::MAX);
-    match command.run_bytes().await {
+    let file = regent_model::file::spool().map_err(spool_error)?;
+    match command.deadline(BACKUP_TIMEOUT).run_into(&file).await {
         Err(NodeError::Command(error)) if error.failure == CommandFailure::Status(NO_CLIENT) => {
             Ok(None)
         }
-        output => Ok(Some(output?)),
+        Err(error) => Err(error.into()),
+        Ok(()) => Spooled::whole(file).map(Some).map_err(spool_error),
     }
 }
 
 /// Parses the output of the snapshot script into a revision that the snapshot contains, and the snapshot.
-fn read_snapshot(output: &[u8]) -> Result<(u64, Vec<u8>), String> {
-    let mut parts = output.splitn(3, |byte| *byte == b'\n');
-    let mut next = || parts.next().unwrap_or_default();
-    let (header, format, rest) = (next(), next(), next());
-    let header: Value = serde_json::from_slice(header).unwrap_or_default();
+fn read_snapshot(output: &Spooled) -> io::Result<(u64, Spooled)> {
+    let (mut start, mut header, mut format) =
+        (output.reader().take(1 << 20), Vec::new(), Vec::new());
+    let length = start.read_until(b'\n', &mut header)? + start.read_until(b'\n', &mut format)?;
+    let (_, rest) = output.split_at(length as u64);
+    let header: Value = serde_json::from_slice(&header).unwrap_or_default();
     // The gateway writes 64-bit numbers as strings.
     let revision = &header["header"]["revision"];
     let revision = revision
         .as_u64()
         .or_else(|| revision.as_str()?.parse().ok());
-    let revision = revision.ok_or("etcd did not report its revision")?;
-    let snapshot = match format {
-        b"raw" => rest.to_vec(),
-        _ => join_blobs(rest)?,
+    let revision = revision.ok_or_else(|| io::Error::other("etcd did not report its revision"))?;
+    let snapshot = match &*format {
+        b"raw\n" => rest,
+        _ => Spooled::written_by(|snapshot| join_blobs(&rest, snapshot))?,
     };
     // etcd ends a snapshot with its SHA-256.
-    match snapshot.len() % 512 == 32 && has_valid_checksum(&snapshot) {
+    match snapshot.size() % 512 == 32 && has_valid_checksum(&snapshot)? {
         true => Ok((revision, snapshot)),
-        false => Err("etcd's snapshot is incomplete, or does not match its checksum".to_owned()),
+        false => Err(io::Error::other(
+            "etcd's snapshot is incomplete, or does not match its checksum",
+        )),
     }
 }
 
-/// Joins the parts of a snapshot in the gateway's stream of JSON objects.
-fn join_blobs(stream: &[u8]) -> Result<Vec<u8>, String> {
-    let mut snapshot = Vec::new();
-    for message in serde_json::Deserializer::from_slice(stream).into_iter::<Value>() {
-        let message = message.map_err(|_| "etcd's snapshot is incomplete")?;
+/// Joins the parts of a snapshot in the gateway's stream of JSON objects, each on its line.
+fn join_blobs(stream: &Spooled, mut snapshot: &std::fs::File) -> io::Result<()> {
+    for line in stream.reader().split(b'\n') {
+        let message = serde_json::from_slice::<Value>(&line?);
+        let message = message.map_err(|_| io::Error::other("etcd's snapshot is incomplete"))?;
         if let Some(error) = message.get("error") {
-            return Err(format!("etcd cannot make a snapshot: {}", error["message"]));
+            let why = format!("etcd cannot make a snapshot: {}", error["message"]);
+            return Err(io::Error::other(why));
         }
-        let blob = message["result"]["blob"].as_str().unwrap_or_default();
-        let decoded = STANDARD.decode_vec(blob, &mut snapshot);
-        decoded.map_err(|_| "etcd's snapshot is not valid base64")?;
+        let blob = STANDARD.decode(message["result"]["blob"].as_str().unwrap_or_default());
+        snapshot.write_all(
+            &blob.map_err(|_| io::Error::other("etcd's snapshot is not valid base64"))?,
+        )?;
     }
-    Ok(snapshot)
+    Ok(())
 }
 
-/// A tar file of the members that are not empty, and of their checksums.
-fn archive(mut members: Vec<(&str, Vec<u8>)>) -> std::io::Result<Vec<u8>> {
-    members.retain(|(_, content)| !content.is_empty());
-    let sum = |(name, content): &(&str, Vec<u8>)| format!("{}  {name}\n", Sha256::of(content));
-    let sums: String = members.iter().map(sum).collect();
-    members.push((SUMS, sums.into_bytes()));
+/// A tar file of the snapshot, of the other members that are not empty, and of their checksums.
+fn archive(others: Vec<(&str, Vec<u8>)>, snapshot: Spooled) -> io::Result<Spooled> {
+    let spooled = |content: &[u8]| Spooled::written_by(|mut file| file.write_all(content));
+    let mut members = vec![(SNAPSHOT, snapshot)];
+    for (name, content) in others.iter().filter(|(_, content)| !content.is_empty()) {
+        members.push((name, spooled(content)?));
+    }
+    let sum = |(name, content): &(&str, Spooled)| Ok(format!("{}  {name}\n", content.sha256()?));
+    let sums: String = members.iter().map(sum).collect::<io::Result<_>>()?;
+    members.push((SUMS, spooled(sums.as_bytes())?));
     tar_of(members)
 }
 
 /// A tar file whose members only root can read.
-pub(super) fn tar_of(members: Vec<(&str, Vec<u8>)>) -> std::io::Result<Vec<u8>> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (name, content) in members {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(0o600);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(Timestamp::now().as_second().unsigned_abs());
-        archive.append_data(&mut header, name, content.as_slice())?;
-    }
-    archive.into_inner()
+pub(super) fn tar_of(members: Vec<(&str, Spooled)>) -> io::Result<Spooled> {
+    Spooled::written_by(|file| {
+        let mut archive = tar::Builder::new(file);
+        for (name, content) in members {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.size());
+            header.set_mode(0o600);
+            header.set_uid(0);
+            header.set_gid(0);
+            header.set_mtime(Timestamp::now().as_second().unsigned_abs());
+            archive.append_data(&mut header, name, content.reader())?;
+        }
+        archive.finish()
+    })
 }
 
 async fn encrypt(
     age: &Utf8Path,
     plan: &BackupPlan,
-    archive: &[u8],
-) -> Result<Vec<u8>, ReconcileError> {
-    let failed =
-        |why: String| ReconcileError::Mismatch(format!("{age} cannot encrypt the backup: {why}"));
-    let mut command = tokio::process::Command::new(age);
-    command.arg("--recipient").arg(plan.recipient.to_string());
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| failed(error.to_string()))?;
-    let input = child.stdin.take();
-    let write = async move {
-        match input {
-            Some(mut input) => input.write_all(archive).await,
-            None => Ok(()),
+    archive: &Spooled,
+) -> Result<Spooled, ReconcileError> {
+    let run = async {
+        let encrypted = regent_model::file::spool()?;
+        let mut command = tokio::process::Command::new(age);
+        command.arg("--recipient").arg(plan.recipient.to_string());
+        command
+            .stdin(archive.as_input()?)
+            .stdout(encrypted.try_clone()?);
+        let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let output = child.wait_with_output().await?;
+        let encrypted = Spooled::whole(encrypted)?;
+        match output.status.success() && is_encrypted(&encrypted) {
+            true => Ok(encrypted),
+            false => Err(io::Error::other(
+                String::from_utf8_lossy(&output.stderr).trim(),
+            )),
         }
     };
-    let (written, output) = futures::join!(write, child.wait_with_output());
-    let output = output.map_err(|error| failed(error.to_string()))?;
-    match written.is_ok() && output.status.success() && output.stdout.starts_with(AGE_HEADER) {
-        true => Ok(output.stdout),
-        false => Err(failed(
-            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        )),
-    }
+    run.await
+        .map_err(|why| ReconcileError::Mismatch(format!("{age} cannot encrypt the backup: {why}")))
 }
 
 #[cfg(test)]
@@ -271,6 +279,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn read_snapshot(output: &[u8]) -> Result<(u64, Vec<u8>), String> {
+        let read = super::read_snapshot(&Spooled::of(output));
+        let (revision, snapshot) = read.map_err(|error| error.to_string())?;
+        Ok((revision, snapshot.to_vec().unwrap()))
+    }
 
     fn snapshot() -> Vec<u8> {
         let database = [7; 1024];

@@ -274,6 +274,8 @@ mod tests {
             every: "10m".parse().unwrap(),
             keep: 4,
             to: "/backups".into(),
+            s3: None,
+            s3_region: None,
         };
         for (offered, own, copied) in [
             (&[0, 10, 20][..], &[][..], &[0, 10, 20][..]),

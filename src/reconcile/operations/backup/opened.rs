@@ -1,11 +1,11 @@
 //! Decrypts a backup on this machine, checks it, and compares it with the cluster to restore.
 
 mod about;
+mod archive;
 mod files;
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,22 +18,24 @@ use regent_model::file;
 use regent_model::file::format::FormatError;
 use regent_model::name::ClusterName;
 use regent_model::plan::Plan;
-use regent_model::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
-use regent_model::sha256::{Sha256, hex};
+use regent_model::plan::render::backup::{ABOUT, FILES_OF_KUBEADM};
 use serde_json::json;
 
 use self::about::{About, FORMAT};
+pub use self::archive::Archive;
+pub(super) use self::archive::has_valid_checksum;
+use self::archive::unpacked;
 use self::files::Files;
 use super::AGE_HEADER;
-use crate::{ReconcileError, Refusal};
+use crate::{ReconcileError, Refusal, Spooled};
 
-/// A decrypted and checked backup. It contains the cluster's keys, so it stays in memory.
-#[derive(Clone, PartialEq, Eq)]
+/// A decrypted and checked backup. It contains the cluster's keys.
+#[derive(Clone)]
 pub struct OpenedBackup {
     /// The backup's description.
     pub about: About,
     /// etcd's snapshot.
-    pub(crate) snapshot: Vec<u8>,
+    pub(crate) snapshot: Spooled,
     /// The keys from which kubeadm derives its other files, and the user's files that the control plane needs.
     pub(crate) keys: Vec<NodeFile>,
 }
@@ -119,21 +121,6 @@ impl OpenedBackup {
         }
     }
 
-    /// Decrypts a backup with the program `age` and the key in the file `identity`, and checks all but its
-    /// [version](Self::check_version). `trusted` is the cluster's CA certificate (PEM), if the lab knows it.
-    ///
-    /// # Errors
-    /// When it cannot be decrypted, is damaged, or is not of this plan's cluster.
-    pub fn open(
-        path: &Utf8Path,
-        identity: &Utf8Path,
-        age: &Utf8Path,
-        plan: &Plan,
-        trusted: Option<&[u8]>,
-    ) -> Result<Self, BackupError> {
-        Self::read_any_version(path, &decrypted(path, identity, age)?, plan, trusted)
-    }
-
     /// Refuses a backup of another Kubernetes version than the plan's.
     pub fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
         let (own, planned) = (&self.about.kubernetes, plan.kubernetes.tag());
@@ -182,7 +169,7 @@ impl OpenedBackup {
                 ca: "00".to_owned(),
                 layout: plan.layout.clone(),
             },
-            snapshot: b"snapshot".to_vec(),
+            snapshot: Spooled::of(b"snapshot"),
             keys: Files(files.collect()).keys(plan).unwrap(),
         }
     }
@@ -195,15 +182,20 @@ impl OpenedBackup {
         plan: &Plan,
         trusted: Option<&[u8]>,
     ) -> Result<Self, BackupError> {
-        let backup = Self::read_any_version(path, archive, plan, trusted)?;
+        let archive = Archive::read(path, &Spooled::of(archive))?;
+        let backup = Self::open(path, &archive, plan, trusted)?;
         backup.check_version(path, plan)?;
         Ok(backup)
     }
 
-    /// Checks a decrypted backup, except for its Kubernetes version. Both `restore` and `backup` run this.
-    pub(super) fn read_any_version(
+    /// Checks a decrypted backup, except for its [version](Self::check_version). Both `restore` and `backup` run this.
+    /// `trusted` is the cluster's CA certificate (PEM), if the lab knows it.
+    ///
+    /// # Errors
+    /// When it is damaged, or is not of this plan's cluster.
+    pub fn open(
         path: &Utf8Path,
-        archive: &[u8],
+        archive: &Archive,
         plan: &Plan,
         trusted: Option<&[u8]>,
     ) -> Result<Self, BackupError> {
@@ -211,35 +203,11 @@ impl OpenedBackup {
             path: path.to_owned(),
             what,
         };
-        let files = unpacked(archive).map_err(|error| damaged(error.to_string()))?;
         let file = |name: &str| {
-            let found = files.iter().find(|(known, _)| known == name);
-            found
-                .map(|(_, content)| content)
+            archive
+                .file(name)
                 .ok_or_else(|| damaged(format!("{name} is missing")))
         };
-        let sums = String::from_utf8_lossy(file(SUMS)?);
-        for line in sums.lines() {
-            let (sum, name) = line
-                .split_once("  ")
-                .ok_or_else(|| damaged(format!("invalid line `{line}` in {SUMS}")))?;
-            if Sha256::of(file(name)?).to_string() != sum {
-                return Err(damaged(format!("{name} does not match {SUMS}")));
-            }
-        }
-        for name in [ABOUT, SNAPSHOT, FILES_OF_KUBEADM] {
-            if !sums
-                .lines()
-                .any(|line| line.ends_with(&format!("  {name}")))
-            {
-                return Err(damaged(format!("{SUMS} has no checksum for {name}")));
-            }
-        }
-        if !has_valid_checksum(file(SNAPSHOT)?) {
-            return Err(damaged(format!(
-                "{SNAPSHOT} does not match etcd's checksum"
-            )));
-        }
         let other = |what| BackupError::Other {
             path: path.to_owned(),
             what,
@@ -286,7 +254,7 @@ impl OpenedBackup {
         }
         Ok(Self {
             about,
-            snapshot: file(SNAPSHOT)?.clone(),
+            snapshot: archive.snapshot.clone(),
             keys,
         })
     }
@@ -303,17 +271,6 @@ fn other_layout(about: &About, plan: &Plan) -> Option<String> {
     let mut pairs = about.layout.keys().into_iter().zip(plan.layout.keys());
     let ((key, own), (_, planned)) = pairs.find(|(own, planned)| own != planned)?;
     Some(format!("a cluster whose `{key}` is {own}, not {planned}"))
-}
-
-/// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse
-/// it.
-pub(super) fn has_valid_checksum(snapshot: &[u8]) -> bool {
-    // etcd appends 32 bytes to a database whose size is a multiple of 512.
-    if snapshot.len() % 512 != 32 {
-        return true;
-    }
-    let (database, sum) = snapshot.split_at(snapshot.len() - 32);
-    Sha256::of(database).to_string() == hex(sum)
 }
 
 /// The Kubernetes version of the static pods in a tar file of kubeadm's files.
@@ -341,43 +298,6 @@ fn read_start(path: &Utf8Path) -> Result<Option<Vec<u8>>, BackupError> {
         Ok(Some(start))
     };
     read().map_err(read_error(path))
-}
-
-fn decrypted(path: &Utf8Path, identity: &Utf8Path, age: &Utf8Path) -> Result<Vec<u8>, BackupError> {
-    let sealed = File::open(path).map_err(read_error(path))?;
-    let sealed_by = |said: String| BackupError::Sealed {
-        path: path.to_owned(),
-        said,
-    };
-    let output = Command::new(age)
-        .args(["--decrypt", "--identity", identity.as_str()])
-        .stdin(sealed)
-        .output();
-    let output = output.map_err(|error| sealed_by(error.to_string()))?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => {
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            let line = stderr.lines().find(|line| line.starts_with("age: error"));
-            Err(sealed_by(line.unwrap_or(&stderr).trim().to_owned()))
-        }
-    }
-}
-
-/// The regular files of a tar archive, with their paths.
-fn unpacked(archive: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
-    let mut archive = tar::Archive::new(archive);
-    let mut files = Vec::new();
-    for entry in archive.entries()? {
-        let mut entry = entry?;
-        if entry.header().entry_type().is_file() {
-            let path = entry.path()?.to_string_lossy().into_owned();
-            let mut content = Vec::new();
-            entry.read_to_end(&mut content)?;
-            files.push((path, content));
-        }
-    }
-    Ok(files)
 }
 
 #[cfg(test)]

@@ -41,9 +41,6 @@ fn adopted_node_is_the_last_choice_for_a_backup() {
 
 #[test]
 fn the_last_line_is_split_from_the_archive() {
-    assert_eq!(
-        split(b"a\0key\n\0\0{}\n"),
-        (&b"a\0key\n\0\0"[..], &b"{}\n"[..])
-    );
-    assert_eq!(split(b"{}\n"), (&b""[..], &b"{}\n"[..]));
+    assert_eq!(last_line(b"a\0key\n\0\0{}\n"), b"{}\n");
+    assert_eq!(last_line(b"{}\n"), b"{}\n");
 }

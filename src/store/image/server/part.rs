@@ -73,7 +73,10 @@ impl HostPart {
             (Self::Kubernetes, runs_pods),
             (Self::Containerd, runs_pods),
             (Self::CniPlugins, runs_pods),
-            (Self::Tools, installs || has_proxy),
+            (
+                Self::Tools,
+                kind.is_host() && (installs || !node.files.is_empty()),
+            ),
             (Self::Balancer, (installs && node.balances()) || has_proxy),
             (Self::Etcd, is_control_plane),
             (

@@ -350,7 +350,7 @@ async fn a_failed_login_reports_its_cause_and_no_noise() {
     let Some(setup) = Setup::new("bash", "guest@server").map(Setup::noisy) else {
         return;
     };
-    let cause = "sudo: a password is required";
+    let cause = r#"sudo: a password is required; log in there, and run `echo "$USER ALL=(ALL) NOPASSWD: ALL" | sudo tee /etc/sudoers.d/regent`"#;
     assert_eq!(
         setup.script("true").await.unwrap_err(),
         format!("guest@server: {cause}")

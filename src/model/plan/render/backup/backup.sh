@@ -55,7 +55,7 @@ work=$(mktemp -d /var/lib/regent/.backup.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' HUP INT TERM
 cd "$work"
-[ "${1:-}" != now ] || cat >@record@
+if [ "${1:-}" = now ]; then cat >@record@; elif [ -s @cluster_record@ ]; then sed -n 3p @cluster_record@ >@record@; fi
 # The keys first: once a rotation has written every Secret by a new one, the old one goes.
 @pack@ >@files_of_kubeadm@
 etcd snapshot save @snapshot@ >log 2>&1 || { cat log >&2; exit 1; }

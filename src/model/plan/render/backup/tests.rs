@@ -67,6 +67,8 @@ fn shell_for(layout: &Layout, root: &Utf8Path, keep: u8) -> Command {
         every: "1h".parse().unwrap(),
         keep,
         to: root.join("backups"),
+        s3: None,
+        s3_region: None,
     };
     let mut text = script(layout, &"demo".parse().unwrap(), &plan);
     for directory in ["/etc/kubernetes", "/etc ", "/var/lib/", "/run/regent"] {

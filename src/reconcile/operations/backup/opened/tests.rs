@@ -1,9 +1,15 @@
 use regent_model::fixture::planned;
+use regent_model::plan::render::backup::{SNAPSHOT, SUMS};
+use regent_model::sha256::Sha256;
 use regent_testing::authority::Authority;
 
 use super::*;
 use crate::observe::state::kubeadm::KEYS;
-use crate::operations::backup::assembled::tar_of;
+
+fn tar_of(members: Vec<(&str, Vec<u8>)>) -> io::Result<Vec<u8>> {
+    let spooled = |(name, content): (_, Vec<u8>)| (name, Spooled::of(&content));
+    crate::assembled::tar_of(members.into_iter().map(spooled).collect())?.to_vec()
+}
 
 /// The keys of a cluster whose Secrets are not encrypted.
 const OWN: &[&str] = KEYS.split_last().unwrap().1;
@@ -60,7 +66,7 @@ fn valid_backup_is_read() {
         (opened.about.node.as_str(), opened.about.revision),
         ("m2", 7)
     );
-    assert_eq!(opened.snapshot, b"snapshot");
+    assert_eq!(opened.snapshot.to_vec().unwrap(), b"snapshot");
     let modes: Vec<_> = opened
         .keys
         .iter()

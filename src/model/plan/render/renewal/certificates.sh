@@ -2,6 +2,7 @@
 # Renews kubeadm's certificates on a node, and keeps what kubeadm itself drops.
 # Usage: certificates.sh renew KUBEADM-CONFIG all|NAME
 #        certificates.sh attach CERTIFICATE
+# With an empty KUBEADM-CONFIG, kubeadm reads its configuration from the cluster.
 set -eu
 umask 077
 kubernetes=/etc/kubernetes
@@ -66,12 +67,13 @@ renew() {
     for name in admin.conf super-admin.conf; do
         [ ! -s "$kubernetes/$name" ] || cp "$kubernetes/$name" "$saved/$name"
     done
-    names=$2
+    names=$2 settings=--config=$1
+    [ -n "$1" ] || settings=--cert-dir=$REGENT_PKI
     [ "$names" != all ] || names=$(renewable)
     status=0
     for name in $names; do
         # kubeadm chooses the modes of its files, within the usual umask.
-        (umask 022 && kubeadm certs renew "$name" --config "$1") || status=$?
+        (umask 022 && kubeadm certs renew "$name" "$settings") || status=$?
     done
     attach "$REGENT_PKI/apiserver.crt"
     follow

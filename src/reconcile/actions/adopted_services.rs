@@ -1,20 +1,21 @@
-//! Gives an adopted node its API proxy, or takes it away. Such a node has no other planned files.
+//! Gives an adopted node its API proxy and its renewal of certificates, or takes them away. Such a node has no other planned files.
 
 use regent_infra::site::Site;
 use regent_model::plan::NodePlan;
-use regent_model::plan::render::node_proxy::REMOVAL;
+use regent_model::plan::render::REMOVAL;
 use regent_store::image::{HostPart, NodeImage};
 
 use crate::ReconcileError;
 use crate::lookup::{script_succeeds, session};
 
-/// Unpacks the programs that the proxy needs into `/opt/regent`, unless the node has them.
+/// Unpacks the programs that the services need into `/opt/regent`, unless the node has them.
 pub(super) async fn add_tools(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
-    for part in [HostPart::Tools, HostPart::Balancer] {
+    let haproxy = node.has_proxy().then_some(HostPart::Balancer);
+    for part in [HostPart::Tools].into_iter().chain(haproxy) {
         let mark = format!("/opt/regent/{}", part.name(node.architecture));
         if script_succeeds(site, &node.name, format!("test -e {mark}")).await? {
             continue;
@@ -32,7 +33,7 @@ pub(super) async fn add_tools(
     Ok(())
 }
 
-/// Removes the proxy, its programs and the node's fingerprint.
+/// Removes the services, their programs and the node's fingerprint.
 pub(super) async fn remove(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let remove = session(site, &node.name)?.command(["sh", REMOVAL]);
     Ok(remove.run().await.map(drop)?)
