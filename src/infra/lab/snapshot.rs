@@ -178,7 +178,7 @@ impl Snapshot {
         if image.is_some_and(|image| !image.is_in_store()) {
             return Err(LabError::SnapshotImage(name.clone()));
         }
-        let partial = partial(lab);
+        let partial = restoring(lab);
         // Lock before copying: all copies use the same directory.
         let lock = lock(lab)?;
         let back = refuse_elsewhere(lab)
@@ -232,10 +232,18 @@ fn partial(lab: &LabPaths) -> Utf8PathBuf {
     directory(lab).join(".partial")
 }
 
+/// The same for a copy that is to become the lab, whose file system may be another. Its name is not a valid cluster name.
+fn restoring(lab: &LabPaths) -> Utf8PathBuf {
+    lab.root()
+        .with_file_name(format!(".restoring-{}", lab.cluster()))
+}
+
 /// Removes interrupted copies, and snapshot directories that are empty.
 pub(super) fn clear(lab: &LabPaths) -> Result<(), LabError> {
     let partial = partial(lab);
-    file::remove_directory(&partial).map_err(LabError::io("removing", &partial))?;
+    for copy in [&partial, &restoring(lab)] {
+        file::remove_directory(copy).map_err(LabError::io("removing", copy))?;
+    }
     // Fails, as intended, if other snapshots exist.
     for directory in partial.ancestors().skip(1).take(2) {
         let _ = fs::remove_dir(directory);

@@ -6,7 +6,11 @@
 set -eu
 rm -rf "$2"
 mkdir -p "$2"
-cp --archive --link "$1/." "$2"
+if ! cp --archive --link "$1/." "$2" 2>/dev/null; then
+    # Links cannot cross file systems, nor mounts of the same one.
+    rm -rf "$2"
+    exec cp --archive "$1/." "$2"
+fi
 cd "$1"
 find . -type f -not -path './libvirt/var/lib/libvirt/qemu/save/*' \
     \( -links 2 -o -not -path './nodes/*/var/containerd/*' \) -print0 |

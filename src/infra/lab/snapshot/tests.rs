@@ -56,6 +56,15 @@ fn a_copy_shares_only_what_the_store_has() {
     assert!(!to.join("half").exists());
 }
 
+#[test]
+fn a_copy_may_go_to_another_file_system() {
+    let from = TempDir::with(&[("nodes/m1/upper/etc/own", "own")]);
+    let other = tempfile::tempdir_in("/dev/shm").unwrap();
+    let to = Utf8Path::from_path(other.path()).unwrap().join("lab");
+    copy(&from, &to).unwrap();
+    assert_eq!(fs::read(to.join("nodes/m1/upper/etc/own")).unwrap(), b"own");
+}
+
 /// All copies use one directory, and the lock's holder may be writing to it.
 #[test]
 fn a_copy_is_kept_while_the_lab_is_locked() {
@@ -143,7 +152,7 @@ fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
     let refused = Snapshot::restore_directory(&lab, &name, &Events::none());
     let elsewhere = matches!(refused, Err(LabError::SnapshotElsewhere(_)));
     assert!(elsewhere, "{refused:?}");
-    assert!(lab.record().exists() && !partial(&lab).exists());
+    assert!(lab.record().exists() && !restoring(&lab).exists());
 }
 
 /// A lab's paths, and a snapshot of it that has nothing but its record.
