@@ -4,7 +4,7 @@ pub mod format;
 pub mod text;
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -96,8 +96,26 @@ pub fn read_versioned<T: DeserializeOwned>(
     })
 }
 
+/// The limit for a state file. The record of 224 workers has 10 MB for each of its three plans.
+pub const MAX_STATE: u64 = 128 << 20;
+
+/// The limit for a lock file, a baseline, a matrix, a run or a verdict. Parsing takes up to 20 times their size.
+pub const MAX_DOCUMENT: u64 = 16 << 20;
+
+/// Reads a file or a pipe, unless it has more than `limit` bytes.
+pub fn read_at_most(path: impl AsRef<std::path::Path>, limit: u64) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    if file.metadata()?.len() <= limit
+        && file.take(limit + 1).read_to_end(&mut bytes)? as u64 <= limit
+    {
+        return Ok(bytes);
+    }
+    let why = format!("it is larger than the limit of {} MiB", limit >> 20);
+    Err(io::Error::new(io::ErrorKind::FileTooLarge, why))
+}
+
 fn read(path: &Utf8Path) -> Result<Option<Vec<u8>>, ReadError> {
-    match fs::read(path) {
+    match read_at_most(path, MAX_STATE) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(ReadError::Io {
@@ -245,6 +263,18 @@ mod tests {
 
     use super::format::VersionField;
     use super::*;
+
+    #[test]
+    fn a_file_or_a_stream_beyond_the_limit_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 20).unwrap();
+        assert_eq!(read_at_most(&file, 1 << 20).unwrap().len(), 1 << 20);
+        file.as_file().set_len(1 << 40).unwrap();
+        for path in [file.path(), "/dev/zero".as_ref()] {
+            let error = read_at_most(path, 1 << 20).unwrap_err();
+            assert_eq!(error.to_string(), "it is larger than the limit of 1 MiB");
+        }
+    }
 
     #[test]
     fn directory_removal_is_atomic_and_cleans_up_leftovers() {

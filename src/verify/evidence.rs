@@ -155,7 +155,7 @@ impl Evidence {
     /// Reads the files that [`Evidence::write`] wrote, and checks that they belong to one run.
     pub fn read(directory: &Utf8Path) -> Result<Self, EvidenceError> {
         let path = directory.join("run.json");
-        let text = read_file(&path)?;
+        let text = read_file(&path, file::MAX_DOCUMENT)?;
         let RunFile { run, files } =
             FORMAT.parse(text.as_bytes()).map_err(|error| match error {
                 FormatError::Newer { found, .. } | FormatError::Unsupported { found } => {
@@ -169,7 +169,7 @@ impl Evidence {
             })?;
         let read = |name: &str| {
             let path = directory.join(name);
-            let text = read_file(&path)?;
+            let text = read_file(&path, MAX_RECORDING)?;
             match files.get(name) {
                 Some(hash) if *hash == digest(&text) => Ok((path, text)),
                 _ => Err(EvidenceError::Foreign { path }),
@@ -214,11 +214,17 @@ fn remove_file(directory: &Utf8Path, name: &str) -> Result<(), EvidenceError> {
     removed.map_err(|source| EvidenceError::Write { path, source })
 }
 
-fn read_file(path: &Utf8Path) -> Result<String, EvidenceError> {
-    std::fs::read_to_string(path).map_err(|source| EvidenceError::Read {
-        path: path.to_owned(),
-        source,
-    })
+/// The limit for a run's other files. The largest grows by about 1 MB a minute.
+const MAX_RECORDING: u64 = 1 << 30;
+
+fn read_file(path: &Utf8Path, limit: u64) -> Result<String, EvidenceError> {
+    let text = |bytes| String::from_utf8(bytes).map_err(std::io::Error::other);
+    file::read_at_most(path, limit)
+        .and_then(text)
+        .map_err(|source| EvidenceError::Read {
+            path: path.to_owned(),
+            source,
+        })
 }
 
 /// Returns indented JSON with a final newline.

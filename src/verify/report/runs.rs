@@ -59,7 +59,9 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
         let page = format!("{link}/matrix.{}", if drawn { "html" } else { "md" });
         return Some(context! { class, word => "MATRIX", name, page, summary });
     }
-    let text = std::fs::read(at.join("verdict.json")).ok()?;
+    let text =
+        regent_model::file::read_at_most(at.join("verdict.json"), regent_model::file::MAX_DOCUMENT)
+            .ok()?;
     let page = format!("{link}/report.html");
     Some(match serde_json::from_slice::<Verdict>(&text) {
         Ok(verdict) => {

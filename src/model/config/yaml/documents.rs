@@ -9,6 +9,9 @@ const MAX_NODES: usize = 1_000_000;
 /// The most events (scalars, beginnings and ends) that aliases may stand for. A short file can make them millions.
 const MAX_ALIASED: usize = 100_000;
 
+/// The most documents of one stream. Large Helm charts render a few thousand.
+const MAX_DOCUMENTS: usize = 20_000;
+
 /// A non-empty document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document<'t> {
@@ -39,8 +42,15 @@ pub fn first_document(text: &str) -> Option<Value> {
 /// # Errors
 /// At the first that is not YAML.
 pub fn documents(text: &str) -> Result<Vec<Document<'_>>, NotYaml> {
-    let mut found = Vec::new();
-    for (before, text) in parts(text) {
+    let (parts, mut found) = (parts(text), Vec::new());
+    if let Some((before, _)) = parts.get(MAX_DOCUMENTS) {
+        let message = format!("the file has more than {MAX_DOCUMENTS} documents; split it");
+        return Err(NotYaml {
+            line: before + 1,
+            message,
+        });
+    }
+    for (before, text) in parts {
         let options = serde_saphyr::options! {
             budget: serde_saphyr::budget! { max_nodes: MAX_NODES },
             alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_ALIASED },
@@ -92,6 +102,15 @@ fn parts(text: &str) -> Vec<(usize, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn too_many_documents_are_refused_before_any_is_parsed() {
+        let error = documents(&"---\n[\n".repeat(MAX_DOCUMENTS + 1)).unwrap_err();
+        assert_eq!(
+            error.message,
+            "the file has more than 20000 documents; split it"
+        );
+    }
 
     #[test]
     fn documents_know_their_lines() {
