@@ -15,6 +15,13 @@ if ! command -v regent >/dev/null; then
 	apt-get -qq install --no-install-recommends "$package" golang-go
 fi
 
+# In a cgroup namespace of its own, as on GitLab's runners, the top cgroup has controllers for nodes only while it has no processes.
+if [ -e /sys/fs/cgroup/cgroup.type ]; then
+	mkdir -p /sys/fs/cgroup/init
+	# A process may have ended meanwhile.
+	xargs -n 1 </sys/fs/cgroup/cgroup.procs >/sys/fs/cgroup/init/cgroup.procs 2>/dev/null || true
+fi
+
 # Fails at once if the cache lacks something, which `regent up` would build instead.
 if grep -q '^caches:' cluster.yaml; then regent store pull; fi
 

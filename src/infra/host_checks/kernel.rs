@@ -74,12 +74,24 @@ pub(super) fn namespaces() -> Finding {
     finding("namespaces", state)
 }
 
+/// Whether the top of a version 2 hierarchy has processes, and is not the host's root, which alone has no `cgroup.type`.
+/// The kernel lets such a cgroup enable no memory controller for its children.
+fn holds_controllers_back(top: &Path) -> bool {
+    let processes = || fs::read_to_string(top.join("cgroup.procs")).unwrap_or_default();
+    top.join("cgroup.type").exists() && !processes().is_empty()
+}
+
 pub(super) fn cgroups() -> Finding {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let unified = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     let lacking = facts::missing_controllers(&mounts, &unified, CONTROLLERS);
     let version = if unified.is_empty() { 1 } else { 2 };
-    let state = if lacking.is_empty() {
+    let state = if holds_controllers_back(Path::new("/sys/fs/cgroup")) {
+        missing(
+            "this container's processes are in its top cgroup, which can therefore give nodes no memory controller",
+            "start the container with `--cgroupns=host`, or run `mkdir /sys/fs/cgroup/init && xargs -n 1 </sys/fs/cgroup/cgroup.procs >/sys/fs/cgroup/init/cgroup.procs`",
+        )
+    } else if lacking.is_empty() {
         fine(format!("version {version}: {}", CONTROLLERS.join(", ")))
     } else {
         missing(
@@ -103,4 +115,22 @@ pub(super) fn kmsg() -> Finding {
         )
     };
     finding("kernel log", state)
+}
+
+#[cfg(test)]
+mod tests {
+    use regent_testing::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn only_a_containers_top_cgroup_with_processes_holds_controllers_back() {
+        let holds = |files| holds_controllers_back(TempDir::with(files).as_std_path());
+        assert!(holds(&[
+            ("cgroup.type", "domain\n"),
+            ("cgroup.procs", "1\n")
+        ]));
+        assert!(!holds(&[("cgroup.type", "domain\n"), ("cgroup.procs", "")]));
+        assert!(!holds(&[("cgroup.procs", "1\n")]));
+    }
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the CI example in a container with the options of its workflow. A pod's lookup takes the place of the matrix.
+# Runs the CI example in a container with the options of a GitLab runner. A pod's lookup takes the place of the matrix.
 #   job.sh PACKAGE-URL
 set -eu
 cd "$(mktemp -d)"
@@ -22,6 +22,6 @@ docker import /opt/image.tar job
 # Docker loads it at its start up to version 27.2.
 rmmod br_netfilter
 test ! -e /proc/sys/net/bridge
-docker run --rm --privileged --cgroupns=host --volume /var/lib/regent:/var/lib/regent --volume "$PWD:/job" --workdir /job \
+docker run --rm --privileged --volume /var/lib/regent:/var/lib/regent --volume "$PWD:/job" --workdir /job \
 	--env REGENT_SOURCE=build --env "REGENT_DEB=$1" --env "REGENT_SHA256=$(curl --silent "$1" | sha256sum | cut -d ' ' -f 1)" \
 	job sh failover.sh
