@@ -28,6 +28,8 @@ enum Check {
     Peers,
     /// SSH, proxies and free space on the cluster's servers; each step still checks for itself
     Servers,
+    /// Firewalls, NetworkPolicies and CNI settings that would fail new servers
+    Network,
     /// Whether cluster.yaml is based on the file that was applied to the servers last
     History,
 }
@@ -41,6 +43,7 @@ impl OverrideArgs {
             Check::Tools => SkippableCheck::Tools,
             Check::Peers => SkippableCheck::Peers,
             Check::Servers => SkippableCheck::Servers,
+            Check::Network => SkippableCheck::Network,
             Check::History => SkippableCheck::History,
         });
         Overrides {

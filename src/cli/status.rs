@@ -4,6 +4,7 @@ mod metrics;
 
 use clap::Args;
 use regent_infra::lab::ActiveFault;
+use regent_model::event::mebibytes;
 use regent_model::name::NodeName;
 use regent_reconcile as reconcile;
 
@@ -13,7 +14,7 @@ use regent_ops::{self as ops, Report};
 
 /// Show the nodes, the load balancer's backends and the etcd members
 ///
-/// Exits with 1 if a health check fails. A dead node or API server leaves gaps in the output.
+/// Exits with 1 if a health check fails, and then names the cause if it can. A dead node or API server leaves gaps in the output.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -33,7 +34,12 @@ impl Status {
             context.print_raw(metrics::text(&report, jiff::Timestamp::now()).as_bytes())?;
             return Ok(Outcome::Done);
         }
-        context.print(&context.show.add_flags(&text(&report)), &report)?;
+        context.print(
+            &context
+                .show
+                .add_flags(&text(&report, context.global.verbose)),
+            &report,
+        )?;
         Ok(Outcome::of(report.healthy))
     }
 }
@@ -41,8 +47,8 @@ impl Status {
 /// The table, followed by the recorded facts that explain it.
 ///
 /// Past commands appear without backticks, because every command in backticks gets the lab's flags.
-fn text(report: &Report) -> String {
-    let mut text = table(&report.status);
+fn text(report: &Report, verbose: bool) -> String {
+    let mut text = table(&report.status, verbose);
     text.push_str(&report.access.to_string());
     if let Some(source) = report.source {
         text.push_str(&format!("source   {source}\n"));
@@ -68,7 +74,7 @@ fn text(report: &Report) -> String {
     text
 }
 
-fn table(status: &reconcile::Status) -> String {
+fn table(status: &reconcile::Status, verbose: bool) -> String {
     let mut rows = vec![
         [
             "NODE", "ROLE", "ADDRESS", "DOMAIN", "READY", "ETCD", "BALANCED",
@@ -111,13 +117,7 @@ fn table(status: &reconcile::Status) -> String {
     for (endpoint, role) in &status.etcd {
         text.push_str(&format!("etcd     {endpoint}: {role}\n"));
     }
-    for check in &status.checks {
-        let line = match &check.problem {
-            None => format!("ok       {}\n", check.kind),
-            Some(problem) => format!("missing  {}: {problem}\n", check.kind),
-        };
-        text.push_str(&line);
-    }
+    text.push_str(&findings(status, verbose));
     text.push_str(&expiries(&status.certificates, ""));
     text.push_str(&expiries(
         &status.authorities,
@@ -132,6 +132,43 @@ fn table(status: &reconcile::Status) -> String {
         text.push_str(&backup_lines(backups));
     }
     text
+}
+
+/// The causes, the checks and the warnings. Unless `verbose`, the checks that a cause explains share one line.
+fn findings(status: &reconcile::Status, verbose: bool) -> String {
+    let (causes, warnings): (Vec<_>, Vec<_>) =
+        status.diagnoses.iter().partition(|it| it.is_cause());
+    let mut lines = Vec::from_iter(causes.iter().map(|cause| format!("cause    {cause}\n")));
+    let folded = if verbose { &[] } else { &*status.symptoms };
+    if !folded.is_empty() {
+        let names = Vec::from_iter(folded.iter().map(|it| it.name())).join(", ");
+        lines.push(format!(
+            "missing  {names}: probably for that reason; `--verbose` has the details\n"
+        ));
+    }
+    let shown = status.checks.iter().filter(|it| !folded.contains(&it.kind));
+    lines.extend(shown.map(|check| match &check.problem {
+        None => format!("ok       {}\n", check.kind),
+        Some(problem) => format!("missing  {}: {problem}\n", check.kind),
+    }));
+    lines.extend(
+        warnings
+            .iter()
+            .map(|warning| format!("warning  {warning}\n")),
+    );
+    if let Some(reconcile::EtcdSummary {
+        database_bytes: Some(size),
+        quota_bytes: Some(quota),
+        ..
+    }) = status.etcd_summary
+    {
+        lines.push(format!(
+            "etcd     {} of its quota of {}\n",
+            mebibytes(size),
+            mebibytes(quota)
+        ));
+    }
+    lines.concat()
 }
 
 /// One line for each certificate that expires within a month, with `remedy`; otherwise one for the first to expire.
@@ -207,15 +244,8 @@ mod tests {
             cluster: "demo".parse().unwrap(),
             healthy: true,
             status: reconcile::Status {
-                nodes: Vec::new(),
-                endpoint: None,
-                etcd: Default::default(),
-                etcd_summary: None,
-                checks: Vec::new(),
-                certificates: Vec::new(),
-                authorities: Vec::new(),
                 behind: vec!["w9".to_owned()],
-                backups: None,
+                ..Default::default()
             },
             faults: vec![fault],
             operation: None,
@@ -223,7 +253,7 @@ mod tests {
             access: Default::default(),
             source: None,
         };
-        let output = add_flags(&text(&report), " -f edge.yaml");
+        let output = add_flags(&text(&report, false), " -f edge.yaml");
         for command in [
             "`regent -f edge.yaml kubectl delete node w9`",
             "(regent node pause m1 -f edge.yaml); `regent -f edge.yaml node resume m1`",

@@ -36,7 +36,7 @@ mod status;
 mod tokens;
 
 pub use access::Access;
-pub use admission::{DryRun, Rejection};
+pub use admission::{DeadWebhook, DryRun, Rejection};
 pub use backends::Backends;
 pub use components::{API_SERVER, Component, control_plane_image};
 pub use configuration::KubeadmSettings;

@@ -61,6 +61,8 @@ pub enum SkippableCheck {
     Peers,
     /// The state of the cluster's servers: SSH, proxies, free space, and clients that depend on one of them.
     Servers,
+    /// Firewalls, NetworkPolicies and settings of the CNI plugin that would fail new servers.
+    Network,
     /// Whether `cluster.yaml` descends from the file that was applied last.
     History,
 }

@@ -121,7 +121,9 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
             .into_iter()
             .chain(availability::examine_failover(&site.plan));
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
+        let diagnoses = reconcile::diagnose(&site, &observed).await;
         health::add(&mut findings, observed.checks, true);
+        findings.splice(..0, diagnoses.into_iter().map(health::of_diagnosis));
         Ok(findings)
     })
 }

@@ -13,7 +13,9 @@ const INTERRUPTED: &str = "progress is kept; run `regent rollback` to resume, or
 pub enum RollbackError {
     #[error("nothing to roll back to: the cluster's first `up` has not finished")]
     NeverApplied,
-    #[error("nothing to roll back: the last `up` finished")]
+    #[error(
+        "nothing to roll back: the last `up` finished, or was refused before it changed anything"
+    )]
     Finished,
 }
 

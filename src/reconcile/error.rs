@@ -183,6 +183,9 @@ pub enum ReconcileError {
         /// The nodes whose etcd members did not vote or answer, while the others had a quorum.
         failed_members: Vec<NodeName>,
     },
+    /// The cluster does not become healthy, for these reasons.
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
+    Caused(Vec<crate::Diagnosis>),
     /// A step kept coming back although it reported success.
     #[error("the cluster did not converge after {rounds} rounds; still pending: {left}")]
     NotConverging {

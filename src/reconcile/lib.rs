@@ -6,6 +6,7 @@
 
 mod actions;
 mod control_loop;
+mod diagnosis;
 mod error;
 mod failpoint;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use actions::images::{import_everywhere, import_own_archive};
 pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
 pub use actions::twin::separate_twin_secrets;
 pub use control_loop::{Outcome, check_reachable, unreachable};
+pub use diagnosis::{Diagnosis, Severity, diagnose};
 pub use error::ReconcileError;
 pub use observe::disks::examine_disks;
 pub use observe::health::CheckKind;

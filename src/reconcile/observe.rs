@@ -85,9 +85,9 @@ impl ObserveTimeouts {
 
     /// Gives a lab's workers more time if many share the CPUs. While 20 of them started their pods on two cores,
     /// observing one took 3 s. A dead node is still noticed by its kernel's silence.
-    fn for_workers(self, plan: &Plan) -> Self {
+    pub(crate) fn for_role(self, plan: &Plan, role: NodeRole) -> Self {
         let factor = match plan.workers().count() {
-            _ if Capabilities::of(plan).existing_servers => 1,
+            _ if role != NodeRole::Worker || Capabilities::of(plan).existing_servers => 1,
             ..10 => 1,
             10..20 => 2,
             _ => 3,
@@ -201,7 +201,7 @@ async fn nodes(
         let runs = domains.get(&node.name) == Some(&DomainState::Running);
         Some((node, site.nodes.get(&node.name).filter(|_| runs)?))
     });
-    let of_workers = timeouts.for_workers(&site.plan);
+    let of_workers = timeouts.for_role(&site.plan, NodeRole::Worker);
     let observations = running.map(|(node, session)| async move {
         let timeouts = match node.role {
             NodeRole::Worker => of_workers,

@@ -224,7 +224,7 @@ impl<'a> Server<'a> {
     }
 
     /// Runs a script. An error does not show its output.
-    async fn run(self, site: &Site, script: String) -> Result<String, ReconcileError> {
+    pub(crate) async fn run(self, site: &Site, script: String) -> Result<String, ReconcileError> {
         let node = self.plan();
         if let (Self::New(_), Some(machine)) = (self, &node.machine) {
             let output = server_checks::run(&machine.login, None, &script).await;

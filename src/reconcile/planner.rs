@@ -151,7 +151,8 @@ fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
                 && facts.leaving().next().is_some()
                 && facts.recorded_node(node).is_some_and(is_of)
         };
-        let has_stopped = guest.is_some_and(|guest| !guest.stopped_units.is_empty());
+        let has_stopped =
+            guest.is_some_and(|it| !it.stopped_units.is_empty() || it.backups.is_stopped);
         if (!is_of(node) || has_stopped) && !still() {
             next.actions.push(Action::Configure(node.name.clone()));
         }

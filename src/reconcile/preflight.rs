@@ -7,6 +7,7 @@ mod admission;
 mod data;
 mod drains;
 mod flag_files;
+mod network;
 mod node_addresses;
 mod peers;
 mod scope;
@@ -190,12 +191,13 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
             None => Ok(Report::default()),
         }
     };
-    let (workloads, files, tools, servers, peers) = futures::join!(
+    let (workloads, files, tools, servers, peers, network) = futures::join!(
         workloads,
         flag_files::check(site, api.as_ref(), &scope),
         tools::check(site, &scope),
         Box::pin(servers::check(site, &scope, &known)),
         Box::pin(peers::check(site, api.as_ref(), &scope)),
+        Box::pin(network::check(site, api.as_ref(), &scope, &known)),
     );
     match workloads {
         Ok(found) => (report.obstacles, report.warnings) = (found.obstacles, found.warnings),
@@ -210,9 +212,12 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
         tools,
         servers,
         peers.obstacles,
+        network.obstacles,
     ];
     report.obstacles.extend(found.concat());
-    report.warnings.extend(peers.warnings);
+    report
+        .warnings
+        .extend([peers.warnings, network.warnings].concat());
     let unprotected = unprotected::warnings(scope.recorded, scope.wanted);
     report.warnings.extend(unprotected);
     report.skip(site);

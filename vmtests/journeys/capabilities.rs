@@ -109,6 +109,7 @@ capabilities! {
         UnattendedRenewal, Real, "Nodes renew their certificates without regent", "With certificates of five minutes. The restart for an API server's loopback certificate has met only stand-ins.";
         S3, Real, "Backups in S3-compatible storage, and a cluster from one", "SeaweedFS over plain HTTP. Not AWS, and not TLS.";
         Reboot, Real, "`reboot`", "The servers are system containers, so no kernel restarts.";
+        Causes, Real, "`status` names the cause of a failure", "A full disk, damaged etcd data, the kernel's kills, a dead webhook and stopped programs. The other rules have met only recorded answers.";
         Metrics, Real, "Metrics and alert rules", "Checked with `promtool`.";
         Team, Real, "Several operators share a cluster's record and lock", "Two state directories and git clones on one machine.";
         OtherBackups, Never, "The steps for a backup of another Kubernetes version";

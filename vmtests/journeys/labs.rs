@@ -2,7 +2,7 @@
 
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::{
-    access, addons, application, backup, bare_labs, basics, busy_host, checks, ci_examples,
+    access, addons, application, backup, bare_labs, basics, busy_host, causes, checks, ci_examples,
     commands, egress, etcd, evidence, external_etcd, failover, failpoints, first_half_hour,
     first_verdict, health, image_cache, import, keys, lifecycle, load, load_balancers, matrix,
     migration, mounts, node_proxy, operations, peer, platform, quorum, recovery, released, safety,
@@ -130,6 +130,17 @@ pub fn recovery() -> Vec<Journey> {
             Long(recovery::etcd_recovers_from_a_full_database),
             Long(recovery::a_full_etcd_gets_a_larger_quota, FullEtcd),
             Ci(keys::old_tokens_outlive_a_key_rotation, TokenKey),
+        },
+        journey! { "causes", 12 minutes, Sequential,
+            Fixture(basics::the_default_cluster_comes_up),
+            Long(causes::small_accidents_are_named, Causes),
+            Long(causes::the_wait_for_a_hanging_node_is_explained_and_ends),
+            Long(causes::no_node_is_replaced_during_a_fault),
+            Long(causes::stopped_and_misplaced_backups_are_announced),
+            Long(causes::a_damaged_member_is_named_with_etcds_error),
+            Long(causes::a_full_disk_is_announced_and_named),
+            Long(causes::a_dead_webhook_ends_the_wait),
+            Long(causes::more_memory_repairs_masters_that_are_out_of_it),
         },
         journey! { "commands", 5 minutes, Independent,
             Fixture(basics::two_masters_come_up),

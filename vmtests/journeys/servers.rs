@@ -3,7 +3,8 @@
 use crate::runner::journey::{Journey, journey};
 use crate::scenarios::on_servers::{
     aged, any_cluster, balancer, bare, conversion, defects, endpoint, existing, faults, hardened,
-    host_nodes, joins, layout, lifetime, logins, peers, production, unlike, upgrade, without_root,
+    host_nodes, joins, layout, lifetime, logins, network, peers, production, unlike, upgrade,
+    without_root,
 };
 use crate::scenarios::released;
 
@@ -15,6 +16,10 @@ pub fn existing_clusters() -> Vec<Journey> {
             Ci(existing::an_existing_cluster_is_adopted, Adoption),
             Ci(existing::a_closed_peer_port_stops_the_migration),
             Ci(existing::an_image_without_a_source_stops_the_migration),
+            Long(network::a_closed_tunnel_port_stops_the_migration),
+            Long(network::a_policy_for_the_old_api_server_stops_the_migration),
+            Long(network::a_client_of_the_loopback_address_stops_the_migration),
+            Long(network::a_flannel_that_would_take_the_virtual_ip_stops_the_migration),
             Long(existing::an_unfinished_migration_is_rolled_back),
             Ci(existing::an_existing_cluster_is_migrated_under_load, Migration, NoRegistry).alone(),
             Ci(existing::the_adopted_node_is_protected),

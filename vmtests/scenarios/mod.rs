@@ -8,6 +8,7 @@ pub mod bare_labs;
 pub mod baseline;
 pub mod basics;
 pub mod busy_host;
+pub mod causes;
 pub mod checks;
 pub mod ci_examples;
 pub mod commands;

@@ -15,6 +15,7 @@ pub mod joins;
 pub mod layout;
 pub mod lifetime;
 pub mod logins;
+pub mod network;
 pub mod peers;
 pub mod production;
 pub mod stock_vm;

@@ -2,6 +2,7 @@
 
 use crate::harness::prelude::*;
 use crate::harness::verdicts::has;
+use crate::scenarios::causes::finding;
 
 pub fn three_masters_come_up(workspace: &Workspace) -> Result<Lab> {
     Lab::new(workspace)?.up(&nodes(3, 1))
@@ -93,6 +94,13 @@ pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
             lab.run(&format!("node {verb} {node}"))?;
         }
     }
+    finding(
+        lab,
+        &[
+            "cause    m1, m2: etcd cannot run, because its data is damaged",
+            "`regent restore`",
+        ],
+    )?;
     let words = [
         "m1: its database is damaged (panic: ",
         "m2: its database is damaged (panic: ",

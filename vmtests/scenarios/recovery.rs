@@ -1,6 +1,7 @@
 //! Damages nodes of the default cluster by hand, and checks that one `up` repairs them without data loss.
 
 use crate::harness::prelude::*;
+use crate::scenarios::causes::{finding, paste};
 use crate::scenarios::settings::node_uids;
 
 /// Makes a node's API server certificate expire in ten days.
@@ -206,15 +207,22 @@ pub fn etcd_recovers_from_a_full_database(lab: &Lab) -> Result {
 
 /// Live keys fill a small quota, so that defragmenting would free nothing. The runbook then says to raise the quota.
 pub fn a_full_etcd_gets_a_larger_quota(lab: &Lab) -> Result {
-    const FILL: &str = "cd /etc/kubernetes/pki/etcd
-        for key in $(seq 100); do
-            head -c 1000000 /dev/zero | tr '\\0' x |
-                etcdctl --cacert ca.crt --cert peer.crt --key peer.key put /filler/$key 2>&1 || break
-        done";
+    const PUT: &str = "cd /etc/kubernetes/pki/etcd
+        etcd() { etcdctl --cacert ca.crt --cert peer.crt --key peer.key \"$@\" 2>&1; }
+        put() { head -c 1000000 /dev/zero | tr '\\0' x | etcd put /filler/$1; }";
+    const OVERWRITE: &str = "until [ $(etcd endpoint status -w fields | sed -n 's/^\"DBSize\" : //p') -gt 34000000 ]; do put 0; sleep 0.2; done";
+    const FILL: &str = "for key in $(seq 100); do put $key || break; done";
     let before = node_uids(lab)?;
     lab.append("kubeadm: {extraArgs: {etcd: {quota-backend-bytes: \"40000000\"}}}")?;
     lab.run("up")?;
-    contains(lab.ssh("m1", FILL)?, "database space exceeded")?;
+    // Old revisions of one key come close to the quota.
+    lab.ssh("m1", &format!("{PUT}\n{OVERWRITE}"))?;
+    paste(lab, &finding(lab, &["warning ", "% of its quota"])?)?;
+    lacks(lab.run("status")?, "% of its quota")?;
+    contains(
+        lab.ssh("m1", &format!("{PUT}\n{FILL}"))?,
+        "database space exceeded",
+    )?;
     eventually(|| contains(lab.status_with("")?, "NOSPACE"))?;
     lab.edit_into("small.yaml", "40000000", "20000000")?;
     lab.refuses("-f small.yaml up", FAILED, &["does not fit"])?;

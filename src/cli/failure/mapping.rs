@@ -424,6 +424,9 @@ impl From<ReconcileError> for Failure {
             ReconcileError::Drain { .. } => Self::operation(error).hint(
                 "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
+            ReconcileError::Caused(causes) => {
+                Self::several(causes.into_iter().map(|it| Self::operation(it.summary()).hint(it.remedy)))
+            }
             ReconcileError::Unhealthy { ref failed_members, .. } if let [node, ..] = failed_members.as_slice() => {
                 let hint = format!(
                     "etcd keeps running without that member; see its log with `regent logs {node}`. If it does not recover, \

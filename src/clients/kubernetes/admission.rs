@@ -2,6 +2,8 @@
 //!
 //! A dry run passes through every webhook, policy and quota, and stores nothing.
 
+mod dead_webhook;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use kube::api::ObjectMeta;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use self::dead_webhook::DeadWebhook;
 use super::{HostedPod, Kubernetes, KubernetesError, failed};
 
 /// An API server waits for up to 30 s for a webhook, and only then says which one failed.

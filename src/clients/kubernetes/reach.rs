@@ -87,6 +87,15 @@ impl Kubernetes {
         Ok(!policies.is_empty())
     }
 
+    /// Lists the NetworkPolicies of all namespaces.
+    pub async fn network_policies(&self) -> Result<Vec<Value>, KubernetesError> {
+        self.list_all(
+            "/apis/networking.k8s.io/v1/networkpolicies",
+            "list NetworkPolicies",
+        )
+        .await
+    }
+
     /// Whether the binding for the API servers' kubelet client exists.
     pub async fn has_kubelet_client_binding(&self) -> Result<bool, KubernetesError> {
         Ok(self.stored(&kubelet_client_binding()).await?.is_some())

@@ -26,3 +26,4 @@ pub use injection::{
     FaultError, inject, measure_effect, missing, revert, reverted, strength, strength_within,
 };
 pub use reach::Reach;
+pub use script::MEMORY_LEFT;

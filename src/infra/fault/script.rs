@@ -13,6 +13,9 @@ use crate::provider::Strength;
 /// Where a node keeps what it needs to revert its faults. Like the faults, it does not survive a reboot.
 pub(super) const STATE_DIR: &str = "/run/regent-fault";
 
+/// Shell text that defines `left`, which prints a node's available memory in MiB.
+pub const MEMORY_LEFT: &str = include_str!("scripts/memory-left.sh");
+
 /// The ports of etcd and the kubelet.
 const PORTS: [u16; 3] = [etcd::PORT, etcd::PEER_PORT, 10250];
 

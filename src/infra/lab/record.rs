@@ -189,6 +189,9 @@ pub struct Operation {
     /// The plan from before the operation; `None` for the first. Intermediate steps update [`Record::plan`], not this.
     #[serde(default)]
     pub before: Option<Plan>,
+    /// Whether it took over from one that had not finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) resumes: bool,
 }
 
 impl LockFile {
@@ -390,7 +393,8 @@ impl Record {
     /// same.
     pub(super) fn begin_operation(&mut self, target: &Plan) {
         let before = self.before().or(self.plan.as_ref()).cloned();
-        self.operation = operation(target, before);
+        let resumes = self.operation.is_some();
+        self.operation = operation(target, before).map(|it| Operation { resumes, ..it });
     }
 
     /// The plan that an unfinished `up` was applying.
@@ -423,6 +427,7 @@ pub(super) fn operation(target: &Plan, before: Option<Plan>) -> Option<Operation
         since: Timestamp::now(),
         target: Some(target.clone()),
         before,
+        resumes: false,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Shows the health checks of `up` and `status` among the findings of `regent doctor --cluster`.
 
-use regent_infra::host_checks::{State, finding, fine, missing};
-use regent_reconcile::{Check, CheckKind};
+use regent_infra::host_checks::{State, doubtful, finding, fine, missing};
+use regent_reconcile::{Check, CheckKind, Diagnosis};
 use regent_verify::availability::ClusterFinding;
 
 /// Adds a finding for each check. If there is one on its subject already, the worse of the two stays.
@@ -20,6 +20,14 @@ pub(super) fn add(findings: &mut Vec<ClusterFinding>, checks: Vec<Check>, is_man
     }
     // The list of predictions can be long, so it comes last.
     findings.sort_by_key(|it| it.prediction.is_some());
+}
+
+pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
+    let state = match diagnosis.is_cause() {
+        true => missing(diagnosis.summary(), diagnosis.remedy),
+        false => doubtful(diagnosis.summary(), diagnosis.remedy),
+    };
+    finding(diagnosis.rule, state).into()
 }
 
 fn remedy(check: &Check, is_managed: bool) -> &'static str {

@@ -29,7 +29,7 @@ use crate::observe::state::{ObservedState, ReconcileProgress};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::backup::{OpenedBackup, history};
 use crate::operations::{etcd_quota, rotate, upgrade};
-use crate::{Action, Check, ReconcileError, lookup, preflight};
+use crate::{Action, Check, ReconcileError, diagnosis, lookup, preflight};
 
 /// Observes a site and performs actions on it. Holds the state that the actions of one run share.
 pub(crate) struct Reconciler<'a> {
@@ -238,7 +238,13 @@ impl<'a> Reconciler<'a> {
     async fn dispatch(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         let site = self.site;
         let done = match action {
-            Action::Start(node) => return setup::start(site, self.image, node).await,
+            Action::Start(node) => {
+                let outcome = setup::start(site, self.image, node).await?;
+                if outcome == Outcome::Unchanged {
+                    setup::await_observation(site, node).await?;
+                }
+                return Ok(outcome);
+            }
             Action::Configure(node) => setup::configure(site, self.image, node).await,
             Action::Load(node) => images::load(site, node).await,
             Action::Await(node) => kubeadm::wait(site, node).await,
@@ -382,7 +388,7 @@ impl<'a> Reconciler<'a> {
     async fn settle(&self) -> Result<(), ReconcileError> {
         let timeouts = Capabilities::of(&self.site.plan).timeouts;
         let started = Instant::now();
-        let mut last = Vec::new();
+        let (mut last, mut lookout) = (Vec::new(), diagnosis::Lookout::new());
         if let Ok(kubernetes) = connect_api(self.site).await {
             Box::pin(node_settings::release_joined(self.site, &kubernetes)).await;
         }
@@ -400,7 +406,14 @@ impl<'a> Reconciler<'a> {
                 *self.settled.lock().await = Some(world);
                 return Ok(());
             }
+            if let Some(causes) = lookout.hopeless(self.site, &world).await {
+                return Err(ReconcileError::Caused(causes));
+            }
             if node_time::since(started) > timeouts.settle {
+                let causes = diagnosis::causes(self.site, &world).await;
+                if !causes.is_empty() {
+                    return Err(ReconcileError::Caused(causes));
+                }
                 return Err(ReconcileError::Unhealthy {
                     after: started.elapsed(),
                     checks: missing,

@@ -6,6 +6,7 @@ use regent_infra::fault;
 use regent_infra::node::{ScriptFile, script_file};
 use regent_infra::provider::{Boot, Capabilities, NodeMedia};
 use regent_infra::site::Site;
+use regent_model::event::{Event, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
 use regent_model::plan::render::backup::TIMER;
@@ -13,12 +14,15 @@ use regent_model::plan::render::libvirt::Accelerator;
 use regent_model::plan::render::node_proxy::{PROXY, REDIRECT, SOCKET};
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
 use regent_model::plan::{PlannedFile, render};
+use regent_model::wait;
 use regent_store::image::NodeImage;
 
 use crate::actions::load_balancer::RUNS_AS_IT_IS;
 use crate::actions::{adopted_services, host, shell};
+use crate::diagnosis::LIST_PROCESSES;
 use crate::lookup::{changed_if, node_file, planned, planned_or_leaving, session, unknown_node};
-use crate::{Outcome, ReconcileError, fingerprint};
+use crate::observe::node::observe_node;
+use crate::{ObserveTimeouts, Outcome, ReconcileError, fingerprint};
 
 /// Three times a container's boot time on a busy host. A virtual machine with KVM also boots within it.
 const HUNG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,6 +39,32 @@ fn ssh_timeout(
         true => capabilities.timeouts.boot,
         false => HUNG_TIMEOUT,
     }
+}
+
+/// Waits until a node that already ran can be observed. The planner would otherwise start it again and again.
+pub(crate) async fn await_observation(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
+    let (node, session) = (&planned_or_leaving(site, name)?, session(site, name)?);
+    let timeouts = ObserveTimeouts::of(&site.plan).for_role(&site.plan, node.role);
+    let attempt = async || {
+        observe_node(session, node, &site.plan, timeouts)
+            .await
+            .map(drop)
+    };
+    let Err(why) = attempt().await else {
+        return Ok(());
+    };
+    let what = format!("{name} runs, but its observation fails: {}", chain(&why));
+    site.events.emit(Event::Observed {
+        subject: "waiting".to_owned(),
+        what,
+    });
+    let limit = Capabilities::of(&site.plan).timeouts.settle;
+    let observed = wait::until(limit, Duration::from_secs(1), attempt).await;
+    observed.map_err(|late| {
+        let problem = format!("it answers on SSH, but regent still cannot read its state {late}");
+        let remedy = format!("it may be overloaded, or a mount or systemd may hang; see `regent ssh {name} '{LIST_PROCESSES}'`");
+        ReconcileError::refused_on(name, problem, remedy)
+    })
 }
 
 /// Creates and starts the node if needed, and waits for SSH. Waiting for a slow node that was already running is no

@@ -62,7 +62,7 @@ pub enum CheckKind {
 
 impl CheckKind {
     /// The checks that cover the control plane, as opposed to workers and their pods.
-    pub(super) const CONTROL_PLANE: [Self; 4] =
+    pub(crate) const CONTROL_PLANE: [Self; 4] =
         [Self::LoadBalancer, Self::Etcd, Self::Api, Self::Controllers];
 
     /// The stable name, which programs read from JSON output.

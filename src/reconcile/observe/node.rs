@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use regent_clients::kubernetes::{control_plane_image, is_loopback};
 use regent_infra::node::{CommandFailure, Node, NodeError, script_file};
 use regent_model::certificate;
-use regent_model::plan::render::backup::id_for;
+use regent_model::plan::render::backup::{self, id_for};
 use regent_model::plan::render::balancer::Balancer;
 use regent_model::plan::render::{REMOVAL, renewal, step_aside};
 use regent_model::plan::{NodePlan, NodeRole, Plan, PlannedFile};
@@ -180,6 +180,8 @@ fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObser
     let mut active = || matches!(units.next(), Some("active" | "activating"));
     let [busy, kubelet, runtime] = [active(), active(), active()];
     let backup_failed = units.next() == Some("failed");
+    // At a boot, timers start before kubelet.
+    let timer_stopped = kubelet && units.next().is_some_and(|state| state != "active");
     let now = value("now").and_then(seconds);
     // `FILE:    server: URL`, as `grep` prints it. The first server of a file counts.
     let server = |line: &str| {
@@ -258,6 +260,7 @@ fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObser
                 .filter(|name| !name.is_empty() && !name.contains('?'))
                 .map(str::to_owned),
             failed: backup.is_some() && backup_failed,
+            is_stopped: timer_stopped && node.has_file(backup::FILES[2]),
         },
         kubeconfigs: values.lines().rev().filter_map(server).collect(),
         place: value("place").and_then(|place| place.parse().ok()),

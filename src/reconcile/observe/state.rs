@@ -183,6 +183,8 @@ pub struct Backups {
     pub newest: Option<String>,
     /// Whether the last backup attempt failed.
     pub failed: bool,
+    /// Whether the planned timer does not run.
+    pub is_stopped: bool,
 }
 
 impl NodeObservation {
@@ -216,6 +218,7 @@ impl NodeObservation {
         self.configured = node.map(fingerprint::of_node);
         self.files.clear();
         self.stopped_units.clear();
+        self.backups.is_stopped = false;
     }
 
     /// Whether a time is in the past or within the next month.

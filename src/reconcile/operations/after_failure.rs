@@ -9,11 +9,12 @@ use regent_model::config::Endpoint;
 use regent_model::event::chain;
 use regent_model::plan::Plan;
 
-use crate::ReconcileError;
+use crate::actions::dispatch::observe_for_action;
 use crate::lookup::connect_api;
 use crate::observe::observe_etcd;
 use crate::observe::state::Etcd;
 use crate::operations::etcd_quota::MAKE_ROOM;
+use crate::{ReconcileError, diagnosis};
 
 /// The user is waiting for an error, so the API gets only a moment.
 const API_RETRY: Duration = Duration::from_secs(2);
@@ -44,8 +45,26 @@ pub(crate) async fn clean_up_on_error<T>(
         site.events.warn(format!(
             "the cluster is left in this state: {nodes}; {etcd}"
         ));
+        if result.as_ref().is_err_and(may_have_deeper_cause)
+            && let Ok(observed) = Box::pin(observe_for_action(site)).await
+        {
+            for cause in diagnosis::causes(site, &observed).await {
+                site.events.warn(cause.to_string());
+            }
+        }
     }
     result
+}
+
+/// Whether an error is only what a sick cluster did to one of regent's requests.
+fn may_have_deeper_cause(error: &ReconcileError) -> bool {
+    match error {
+        ReconcileError::Several(all) => all.iter().any(may_have_deeper_cause),
+        ReconcileError::Caused(_) | ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_) => {
+            false
+        }
+        _ => true,
+    }
 }
 
 /// Takes back regent's own cordons, and returns the Nodes as they are then.

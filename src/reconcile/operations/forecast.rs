@@ -72,7 +72,7 @@ impl Forecast<'_> {
                 Step::Reconfigure => self.reconfigure(),
                 Step::Recreate => self.recreate(),
                 // These only bring forward what the later steps show.
-                Step::FindOutdatedNodes | Step::RepairStuckNodes => {}
+                Step::GrowStarvedNodes | Step::FindOutdatedNodes | Step::RepairStuckNodes => {}
                 Step::EncryptSecrets => {}
             }
         }

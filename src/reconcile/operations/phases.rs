@@ -67,6 +67,8 @@ pub(crate) fn between(recorded: Option<&Plan>, wanted: &Plan, renews: bool) -> V
 /// A part of a [roll-out](super::roll_out).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
+    /// Restarts the nodes that have run out of memory with the larger size that the file gives them.
+    GrowStarvedNodes,
     /// Gives etcd a new quota, and clears its alarm. Every later step may write to etcd.
     RaiseEtcdQuota,
     /// Asks the API which nodes have another version, and repairs it first if it does not answer.
@@ -84,7 +86,8 @@ pub(crate) enum Step {
     EncryptSecrets,
 }
 
-pub(crate) const ROLL_OUT: [Step; 7] = [
+pub(crate) const ROLL_OUT: [Step; 8] = [
+    Step::GrowStarvedNodes,
     Step::RaiseEtcdQuota,
     Step::FindOutdatedNodes,
     Step::RepairStuckNodes,

@@ -1,6 +1,6 @@
 //! Reboots nodes one at a time, each only while the cluster is healthy. The record has the progress.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
 use regent_clients::kubernetes::retry;
@@ -11,6 +11,7 @@ use regent_model::event::{Event, chain};
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 use regent_model::sha256::Sha256;
+use regent_model::wait::Wait;
 
 use crate::actions::{drain, reboot};
 use crate::error::refuse;
@@ -18,11 +19,15 @@ use crate::lookup::{connect_api, planned};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::confirm::until_all_pass;
+use crate::operations::replace;
 use crate::preflight::{self, Request};
 use crate::{Check, CheckKind, ReconcileError, Refusal, confirm_traffic};
 
 /// After this time, the same command is a new patch day, and takes every node again.
 const RESUMABLE: SignedDuration = SignedDuration::from_hours(24);
+
+/// The wait for pods that are still starting, as after a drain whose command has failed.
+const POD_START: Duration = Duration::from_secs(60);
 
 /// What the user asked for.
 #[derive(Debug, Clone)]
@@ -65,6 +70,11 @@ async fn checks(site: &Site) -> Result<Vec<Check>, ReconcileError> {
     Ok(Box::pin(observed).await?.checks)
 }
 
+/// Whether a check needs pods that a drain evicts.
+fn needs_evicted_pods(check: &Check) -> bool {
+    matches!(check.kind, CheckKind::Dns | CheckKind::Addons)
+}
+
 /// Refuses a cluster that is not healthy or is being changed, and warns of outages.
 async fn refusals(site: &Site, nodes: &[NodeName]) -> Result<Vec<Refusal>, ReconcileError> {
     for node in nodes {
@@ -73,9 +83,21 @@ async fn refusals(site: &Site, nodes: &[NodeName]) -> Result<Vec<Refusal>, Recon
                 .warn(format!("the API is unavailable while {node} reboots"));
         }
     }
+    let faults = replace::active_faults(site, nodes);
+    if !faults.is_empty() {
+        return Ok(faults);
+    }
     let unfinished = site.lab.with_record(|it| it.settled().is_none());
     let unfinished = unfinished.then(|| "the previous `regent up` did not finish".to_owned());
-    let checks = checks(site).await?;
+    let wait = Wait::new(POD_START, Duration::from_secs(1));
+    let checks = loop {
+        let mut failing = checks(site).await?;
+        failing.retain(|check| !check.ok());
+        let may_pass = !failing.is_empty() && failing.iter().all(needs_evicted_pods);
+        if !may_pass || !wait.pause_for_retry().await {
+            break failing;
+        }
+    };
     let problems = unfinished
         .into_iter()
         .chain(checks.iter().filter_map(Check::failure_line));
@@ -196,7 +218,7 @@ async fn bring_back(site: &Site, node: &NodePlan, ended: &str) -> Result<(), Rec
     };
     if node.joins() {
         // Their pods may have no other node to run on.
-        until_healthy(|it| !matches!(it.kind, CheckKind::Dns | CheckKind::Addons)).await?;
+        until_healthy(|it| !needs_evicted_pods(it)).await?;
         let kubernetes = connect_api(site).await?;
         retry(|| kubernetes.undo_drain(node.name.as_str())).await?;
     }

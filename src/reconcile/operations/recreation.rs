@@ -2,7 +2,7 @@
 //! [settings](super::reconfiguration) change in place.
 
 use regent_model::name::NodeName;
-use regent_model::plan::{NodePlan, NodeRole, Plan};
+use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 use crate::Refusal;
 
@@ -17,6 +17,19 @@ pub(crate) fn resized(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
         differs && !node.upgrades_in_place() && !(only && node.role == NodeRole::LoadBalancer)
     });
     resized.map(|node| node.name.clone()).collect()
+}
+
+/// The nodes of a lab that `wanted` gives more memory than they have `now`.
+pub(crate) fn growing<'a>(now: &Plan, wanted: &'a Plan) -> Vec<&'a NodePlan> {
+    let grows = |node: &&NodePlan| {
+        now.node(&node.name)
+            .is_some_and(|now| now.memory < node.memory)
+    };
+    let nodes = wanted
+        .nodes
+        .iter()
+        .filter(|node| node.kind() == NodeKind::Lab);
+    nodes.filter(grows).collect()
 }
 
 /// The `resized` and the `outdated` nodes that can be recreated, in their order. In a rollback the workers go first,

@@ -1,6 +1,7 @@
 //! Replaces a node with a new one of the same name.
 
 use regent_clients::kubernetes::API_RETRY_TIMEOUT;
+use regent_infra::lab::ActiveFault;
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole, Plan};
@@ -9,6 +10,7 @@ use regent_store::image::NodeImage;
 use crate::actions::dispatch::{self, Reconciler};
 use crate::actions::{etcd_patch, images};
 use crate::control_loop::{Outcome, ReconcileTarget, drive, reconcile_to_plan, recorded};
+use crate::error::refuse;
 use crate::lookup::planned;
 use crate::observe::state::ObservedState;
 use crate::operations::after_failure::clean_up_on_error;
@@ -49,6 +51,7 @@ pub async fn replace(
 ) -> Result<(), ReconcileError> {
     let nodes = std::slice::from_ref(node);
     check_replaceable(site, image, nodes)?;
+    refuse(active_faults(site, std::slice::from_ref(node)))?;
     refuse_unrecorded_nodes(site).await?;
     Box::pin(preflight::require(site, &request(site, node))).await?;
     let mut step = site.clone();
@@ -67,12 +70,27 @@ pub async fn preview_replace(
     node: &NodeName,
 ) -> Result<Preview, ReconcileError> {
     check_replaceable(site, image, std::slice::from_ref(node))?;
+    refuse(active_faults(site, std::slice::from_ref(node)))?;
     refuse_unrecorded_nodes(site).await?;
     let observed = dispatch::observe_for_preview(site).await?;
     let mut preview = Preview::of_replacement(&site.plan, node, observed);
     let report = Box::pin(preflight::check(site, &request(site, node))).await?;
     preview.refusals.extend(report.conclude(site));
     Ok(preview)
+}
+
+/// Refuses to take `nodes` down while a fault is active on another.
+pub(super) fn active_faults(site: &Site, nodes: &[NodeName]) -> Vec<Refusal> {
+    let faults = site.lab.with_record(|it| it.faults.clone()).into_iter();
+    let on_others = faults.filter(|it| !nodes.contains(&it.node));
+    let refusal = |it: ActiveFault| {
+        Refusal::on(
+            &it.node,
+            format!("the fault {} is active", it.fault),
+            format!("run `{}` to revert it", it.revert),
+        )
+    };
+    on_others.map(refusal).collect()
 }
 
 fn request<'a>(site: &'a Site, node: &NodeName) -> Request<'a> {

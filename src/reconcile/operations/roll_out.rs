@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use regent_clients::kubernetes::API_RETRY_TIMEOUT;
-use regent_infra::provider::Capabilities;
+use regent_infra::provider::{Capabilities, DomainState, Fault};
 use regent_infra::site::Site;
 use regent_model::name::NodeName;
-use regent_model::plan::NodePlan;
+use regent_model::plan::{NodePlan, NodeRole};
 use regent_store::image::NodeImage;
 
 use crate::actions::dispatch::{Reconciler, observe_for_action};
@@ -22,7 +22,7 @@ use crate::operations::reconfiguration::{self, Pending};
 use crate::operations::replace::recreate;
 use crate::operations::upgrade::{self, Left};
 use crate::operations::{etcd_quota, intermediate_plan, recreation, rotate};
-use crate::{Action, ReconcileError};
+use crate::{Action, ReconcileError, diagnosis};
 
 /// Applies the site's plan, whose version `image` has. The user has given up the `lost` nodes.
 pub(super) async fn run(
@@ -63,6 +63,7 @@ struct RollOut<'a> {
 impl RollOut<'_> {
     async fn run(&mut self, step: Step) -> Result<Outcome, ReconcileError> {
         match step {
+            Step::GrowStarvedNodes => Box::pin(self.grow_starved_nodes()).await,
             Step::RaiseEtcdQuota => Box::pin(self.raise_etcd_quota()).await,
             Step::FindOutdatedNodes => Box::pin(self.find_outdated_nodes()).await,
             Step::RepairStuckNodes => Box::pin(self.repair_stuck_nodes()).await,
@@ -71,6 +72,34 @@ impl RollOut<'_> {
             Step::Recreate => Box::pin(self.recreate()).await,
             Step::EncryptSecrets => Box::pin(rotate::seal(self.wanted)).await.map(changed_if),
         }
+    }
+
+    /// A node is normally recreated for a new size, which needs a healthy cluster. These keep their disks, and get the
+    /// size when the planner starts them.
+    async fn grow_starved_nodes(&mut self) -> Result<Outcome, ReconcileError> {
+        let mut growing = recreation::growing(&self.current.plan, &self.wanted.plan);
+        if growing.is_empty() {
+            return Ok(Outcome::Unchanged);
+        }
+        let observed = observe_for_action(&self.current).await?;
+        let mut causes = diagnosis::causes(&self.current, &observed).await;
+        causes.retain(|it| it.rule == diagnosis::OUT_OF_MEMORY);
+        let is_starved = |node: &NodePlan| causes.iter().any(|it| it.nodes.contains(&node.name));
+        // While nothing serves, the others are next to be killed, and their restart costs nothing.
+        let is_down = !causes.is_empty() && observed.api.observation().is_none_or(|api| !api.ready);
+        growing.retain(|node| is_starved(node) || (is_down && node.role == NodeRole::ControlPlane));
+        for node in &growing {
+            let (site, name) = (&self.current, &node.name);
+            site.events.note(format!(
+                "{name} is out of memory: restarting it with {}",
+                node.memory
+            ));
+            if observed.domain(name) == DomainState::Running {
+                site.provider.inject(name, Fault::PowerCut).await?;
+            }
+            intermediate_plan::apply_size(&mut self.current.plan, node);
+        }
+        Ok(changed_if(!growing.is_empty()))
     }
 
     async fn raise_etcd_quota(&self) -> Result<Outcome, ReconcileError> {

@@ -48,10 +48,21 @@ pub async fn up(
         request.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
     }
     // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
-    Box::pin(preflight::require(site, &request)).await?;
+    withdraw_if_refused(site, Box::pin(preflight::require(site, &request)).await)?;
     upgrade::warn_if_cluster_is_newer(site, &site.plan).await;
     let result = Box::pin(run_phases(site, image, &request)).await;
     clean_up_on_error(site, result).await
+}
+
+/// Passes on the result of a check. Its refusal leaves no change pending, so other commands go on working.
+fn withdraw_if_refused(
+    site: &Site,
+    checked: Result<(), ReconcileError>,
+) -> Result<(), ReconcileError> {
+    if let Err(ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)) = checked {
+        site.lab.withdraw_operation()?;
+    }
+    checked
 }
 
 /// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
@@ -123,10 +134,11 @@ impl Up<'_> {
         let (old_site, old_image) = (self.old_site, self.old_image);
         let done = match phase {
             Phase::RollOutAtOldVersion => return self.roll_out(old_site, old_image).await,
-            Phase::CheckUpgrade => Box::pin(self.check_upgrade()).await,
-            Phase::TryNewVersion => {
-                Box::pin(in_place::try_new_version(site, old_image, image)).await
-            }
+            Phase::CheckUpgrade => withdraw_if_refused(site, Box::pin(self.check_upgrade()).await),
+            Phase::TryNewVersion => withdraw_if_refused(
+                site,
+                Box::pin(in_place::try_new_version(site, old_image, image)).await,
+            ),
             Phase::PatchEtcd => {
                 Box::pin(etcd_patch::before_upgrade(old_site, &site.plan, image)).await
             }

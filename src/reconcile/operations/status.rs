@@ -17,10 +17,11 @@ use regent_model::plan::{BackupPlan, NodePlan, NodeRole, Plan};
 use serde::Serialize;
 
 use crate::actions::addons;
+use crate::diagnosis::{self, Evidence};
 use crate::observe::state::{NodeObservation, ObservedState};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::etcd_quota::QUOTA;
-use crate::{Check, ReconcileError, add_end_to_end_checks};
+use crate::{Check, CheckKind, Diagnosis, ReconcileError, add_end_to_end_checks};
 
 /// The cluster at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -40,6 +41,10 @@ pub struct Status {
     pub etcd_summary: Option<EtcdSummary>,
     /// Every health check.
     pub checks: Vec<Check>,
+    /// The causes of the failing checks, and then the warnings.
+    pub diagnoses: Vec<Diagnosis>,
+    /// The failing checks that may be mere symptoms of those causes.
+    pub symptoms: Vec<CheckKind>,
     /// Every certificate that kubeadm and kubelets made, node by node.
     pub certificates: Vec<Expiry>,
     /// The CA certificates, each listed once. A renewal keeps them; `regent rotate ca` replaces them.
@@ -139,23 +144,41 @@ pub struct NodeStatus {
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     let look = async |timeouts| {
         let mut observed = Box::pin(observe(site, kubernetes, timeouts)).await?;
-        add_end_to_end_checks(site, kubernetes, &mut observed).await;
-        Ok(observed)
+        let before = observed.clone();
+        let ((), evidence) = futures::join!(
+            Box::pin(add_end_to_end_checks(site, kubernetes, &mut observed)),
+            Box::pin(Evidence::collect(site, &before)),
+        );
+        let diagnoses = diagnosis::apply(&site.plan, &observed, &evidence);
+        Ok((observed, diagnoses))
     };
-    let mut result = look(ObserveTimeouts::for_status(&site.plan)).await;
-    if result.as_ref().is_ok_and(|it| may_be_slow(&site.plan, it)) {
-        result = look(ObserveTimeouts::of(&site.plan)).await;
+    let (mut observed, mut diagnoses) = match look(ObserveTimeouts::for_status(&site.plan)).await {
+        Ok(first) => first,
+        Err(error) => return silent(&error),
+    };
+    if may_be_slow(&site.plan, &observed, &diagnoses)
+        && let Ok(second) = look(ObserveTimeouts::of(&site.plan)).await
+    {
+        (observed, diagnoses) = second;
     }
-    result.map_or_else(|error| silent(&error), |observed| of(&site.plan, &observed))
+    let failing = observed
+        .checks
+        .iter()
+        .filter(|it| !it.ok())
+        .map(|it| it.kind);
+    let is_symptom = |check: &CheckKind| diagnoses.iter().any(|it| it.explains(&site.plan, *check));
+    Status {
+        symptoms: failing.filter(is_symptom).collect(),
+        diagnoses,
+        ..of(&site.plan, &observed)
+    }
 }
 
-/// Whether a check may have failed only because an answer was late, as on a busy host. A node that is known to be off
-/// explains every failure but that of the other members of etcd.
-fn may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
-    let is_off = |node: &NodePlan| {
-        !node.kind().is_host() && observed.domain(&node.name) != DomainState::Running
-    };
-    !observed.healthy() && !plan.nodes.iter().any(is_off) || etcd_may_be_slow(plan, observed)
+/// Whether a check may have failed only because an answer was late, as on a busy host. A cause with evidence explains
+/// every failure but that of the other members of etcd.
+fn may_be_slow(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> bool {
+    let is_certain = |it: &Diagnosis| it.is_cause() && it.rule != diagnosis::NODE_SILENT;
+    !observed.healthy() && !diagnoses.iter().any(is_certain) || etcd_may_be_slow(plan, observed)
 }
 
 /// True if etcd may only have been too slow for the short timeout: a majority answers, but there was no quorum in time
@@ -182,7 +205,7 @@ impl Status {
     }
 }
 
-fn summary(plan: &Plan, observed: &ObservedState) -> EtcdSummary {
+pub(crate) fn summary(plan: &Plan, observed: &ObservedState) -> EtcdSummary {
     let etcd = &observed.etcd;
     let quota = plan
         .extra_args
@@ -232,6 +255,8 @@ pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
         etcd_summary: (!observed.etcd_answers_only_api_servers(plan))
             .then(|| summary(plan, observed)),
         checks: observed.checks.clone(),
+        diagnoses: Vec::new(),
+        symptoms: Vec::new(),
         certificates: expiries(observed, |guest| &guest.certificates).collect(),
         authorities: authorities(observed),
         behind: behind(plan, observed),
@@ -277,7 +302,7 @@ fn behind(plan: &Plan, observed: &ObservedState) -> Vec<String> {
     others.map(|node| node.name.clone()).collect()
 }
 
-fn backups(plan: &BackupPlan, observed: &ObservedState) -> Backups {
+pub(crate) fn backups(plan: &BackupPlan, observed: &ObservedState) -> Backups {
     let guests = || {
         let names = observed.nodes.keys();
         names.filter_map(|name| Some((name, &observed.guest(name)?.backups)))
@@ -304,7 +329,7 @@ fn backups(plan: &BackupPlan, observed: &ObservedState) -> Backups {
 /// The status when libvirt does not answer, and nothing is known about any node.
 fn silent(error: &ReconcileError) -> Status {
     Status {
-        checks: vec![crate::CheckKind::Domains.result(Some(chain(error)))],
+        checks: vec![CheckKind::Domains.result(Some(chain(error)))],
         ..Status::default()
     }
 }

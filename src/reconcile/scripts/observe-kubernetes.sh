@@ -42,7 +42,7 @@ for task in /run/containerd/io.containerd.runtime.v2.task/k8s.io/*; do
 done
 print_units() { echo "units=$*"; }
 # shellcheck disable=SC2046 # One word per unit.
-print_units $(systemctl is-active regent-kubeadm kubelet containerd regent-backup)
+print_units $(systemctl is-active regent-kubeadm kubelet containerd regent-backup regent-backup.timer)
 echo '--- certificates'
 kubernetes=/etc/kubernetes
 cd "$REGENT_PKI" 2>/dev/null &&

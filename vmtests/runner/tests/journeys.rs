@@ -188,7 +188,7 @@ pub fn names_are_unique(all: &[Journey]) -> Result {
 
 pub fn the_long_suite_splits_into_half_hours(all: &[Journey]) -> Result {
     /// As `docs/contributing/testing.md` says.
-    const PARTS: usize = 6;
+    const PARTS: usize = 8;
     let suite = || choose(all, &[Suite::Ci, Suite::Long], &[]);
     let mut names = Vec::new();
     for number in 1..=PARTS {

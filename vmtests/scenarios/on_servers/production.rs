@@ -248,7 +248,7 @@ pub fn a_master_is_replaced_without_local_state(servers: &Servers) -> Result {
     servers.lose(2)?;
     contains(
         servers.refuses("status", 1, &[])?,
-        "does not answer: server2",
+        "server2: the server does not answer",
     )?;
     delete_local_state(servers)?;
     servers.edit(SECOND, "198.18.0.26")?;
@@ -288,13 +288,13 @@ pub fn every_node_reboots_and_no_request_fails(servers: &Servers) -> Result {
         )?;
         equal(servers.get("nodes", "..unschedulable")?, "")?;
         equal(boots()?, before.clone())?;
-        let first = Background::start(servers.command(REBOOT)?)?;
+        let mut first = Background::start(servers.command(REBOOT)?)?;
         let is_second_down = "jq -e '.rebooting | .current and (.done | length == 1)' \"$REGENT_STATE\"/labs/*/lab.json";
-        eventually_within(Duration::from_secs(300), || {
-            servers
-                .shell(is_second_down)
-                .map_err(|_| first.printed().unwrap_or_default().into())
+        eventually_within(Duration::from_secs(300), || match first.is_running() {
+            true => servers.shell(is_second_down).map(drop),
+            false => Ok(()),
         })?;
+        expect(first.is_running(), first.printed()?)?;
         first.kill()?;
         servers.refuses(REBOOT, 0, &["resuming: 2 of 5"]).map(drop)
     })?;
@@ -372,6 +372,7 @@ spec:
       containers:
       - {name: app, image: "registry.rack.example/busybox:rack", command: [sleep, "86400"], volumeMounts: [{name: data, mountPath: /data}]}
 "#;
+    servers.workspace().once("moved", || {
     servers.deploy(POD)?;
     servers.run("kubectl exec deployment/app -- sh -c 'echo precious >/data/file'")?;
     servers.shell(&format!(
@@ -383,7 +384,8 @@ spec:
     ))?;
     servers.edit(THIRD, NEW)?;
     commit(servers)?;
-    contains(servers.run("up --dry-run")?, "the new address of server3")?;
+    contains(servers.run("up --dry-run")?, "the new address of server3")
+    })?;
     servers.run("up")?;
     contains(servers.run("kubectl get node server3 --output wide")?, NEW)?;
     eventually_within(SETTLED, || {

@@ -159,7 +159,7 @@ pub fn an_upgrade_that_would_break_a_node_is_refused(servers: &Servers) -> Resul
         FAILED,
         &["etcd.yaml: flag provided but not defined: -enable-v2"],
     )?;
-    servers.run("rollback")?;
+    servers.refuses("rollback", USAGE, &["nothing to roll back"])?;
     is_of(servers, OLDER_VERSION)?;
     equal(servers.on(1, PROCESSES)?, before)
 }
@@ -188,7 +188,7 @@ pub fn settings_that_the_next_version_drops_are_refused(servers: &Servers) -> Re
     let remove = DROPPED_FLAGS.map(|[name, flag, _]| format!("sed -i '\\|{flag}|d' {name}.yaml"));
     edit_static_pods(servers, &remove.join("\n"))?;
     edit_proxy(&format!("/{LOCKED_GATE}/d"))?;
-    servers.run("rollback")?;
+    servers.refuses("rollback", USAGE, &["nothing to roll back"])?;
     is_of(servers, OLDER_VERSION)
 }
 

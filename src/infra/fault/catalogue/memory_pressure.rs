@@ -6,12 +6,12 @@ use crate::fault::Reach;
 use crate::fault::definition::{
     About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage, Trial,
 };
-use crate::fault::script::{STATE_DIR, expand};
+use crate::fault::script::{MEMORY_LEFT, STATE_DIR, expand};
 use crate::provider::Strength;
 
 /// Expands a script that uses the function `left`.
 fn with_left(script: &str) -> String {
-    expand(include_str!("../scripts/memory-left.sh"), &[]) + &expand(script, &[])
+    expand(MEMORY_LEFT, &[]) + &expand(script, &[])
 }
 
 pub(super) struct MemoryPressure;

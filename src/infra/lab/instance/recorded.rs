@@ -103,6 +103,15 @@ impl Lab {
         self.delete_saved_keys()
     }
 
+    /// Forgets an operation that was refused while the cluster had its recorded plan. One that resumes another stays.
+    pub fn withdraw_operation(&self) -> Result<(), LabError> {
+        let is_first = |record: &Record| record.operation.as_ref().is_some_and(|it| !it.resumes);
+        match self.with_record(|record| record.plan.clone().filter(|_| is_first(record))) {
+            Some(plan) => self.record_final_plan(&plan),
+            None => Ok(()),
+        }
+    }
+
     /// Adds the addresses of `wanted` to the forwarded ones, before a child command may apply that plan: the waiting
     /// parent keeps the network that it opened the lab with. Returns whether the lab must be opened
     /// [again](Self::again).

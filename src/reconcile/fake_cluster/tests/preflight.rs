@@ -170,6 +170,7 @@ fn a_blocking_budget_is_refused_before_an_upgrade() {
             assert!(dry_run(&bench, &newer).await.starts_with(words));
             assert_refused(&bench, bench.up_to(&newer), &[words]).await;
             assert_eq!(bench.record().plan.unwrap().kubernetes, old);
+            assert!(bench.record().settled().is_some(), "a change is pending");
         }
     });
 }

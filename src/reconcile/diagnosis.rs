@@ -1,0 +1,147 @@
+//! Says why a cluster is unhealthy, and which limit it is about to reach (ADR 71).
+//!
+//! [`evidence`] asks the nodes. [`rules`] is a table of pure functions over their answers and one observation, so a new
+//! cause is one row there and one in its test.
+
+mod evidence;
+mod messages;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use regent_infra::site::Site;
+use regent_model::event::abridged;
+use regent_model::name::NodeName;
+use regent_model::plan::{NodeRole, Plan};
+use serde::Serialize;
+
+pub(crate) use self::evidence::Evidence;
+pub(crate) use self::rules::{NODE_SILENT, OUT_OF_MEMORY, apply};
+use crate::{CheckKind, ObservedState};
+
+/// Shows what keeps a node busy, and what hangs on it.
+pub(crate) const LIST_PROCESSES: &str = "ps -eo stat,pcpu,etime,args --sort=-pcpu";
+
+/// What a finding means for the user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Severity {
+    /// It makes health checks fail.
+    Cause,
+    /// It will, or it puts data at risk.
+    Warning,
+}
+
+/// A cause of failing health checks, or a warning.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Diagnosis {
+    /// The stable name of the rule that found it.
+    pub rule: &'static str,
+    pub severity: Severity,
+    /// Empty if it concerns the whole cluster.
+    pub nodes: Vec<NodeName>,
+    /// What is wrong, with the evidence.
+    pub problem: String,
+    /// What to do. Commands are in backticks.
+    pub remedy: String,
+    /// Whether it stays until somebody acts.
+    #[serde(skip)]
+    pub(crate) lasts: bool,
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.summary(), self.remedy)
+    }
+}
+
+impl Diagnosis {
+    /// The nodes and the problem.
+    pub fn summary(&self) -> String {
+        match &*Vec::from_iter(self.nodes.iter().map(NodeName::to_string)) {
+            [] => self.problem.clone(),
+            nodes => format!("{}: {}", abridged(nodes, 8), self.problem),
+        }
+    }
+
+    pub fn is_cause(&self) -> bool {
+        self.severity == Severity::Cause
+    }
+
+    /// Whether the failure of this check may be a mere symptom of it.
+    pub(crate) fn explains(&self, plan: &Plan, check: CheckKind) -> bool {
+        let is_worker = |name| {
+            plan.node(name)
+                .is_some_and(|it| it.role == NodeRole::Worker)
+        };
+        let is_on_workers = !self.nodes.is_empty() && self.nodes.iter().all(is_worker);
+        self.is_cause()
+            && match check {
+                CheckKind::Certificates | CheckKind::Versions => false,
+                CheckKind::ApiServers => !is_on_workers,
+                other => !(is_on_workers && CheckKind::CONTROL_PLANE.contains(&other)),
+            }
+    }
+}
+
+/// The causes of an observation's failing checks, the deepest first, and then the warnings.
+pub async fn diagnose(site: &Site, observed: &ObservedState) -> Vec<Diagnosis> {
+    let evidence = Box::pin(Evidence::collect(site, observed)).await;
+    apply(&site.plan, observed, &evidence)
+}
+
+/// Only the causes.
+pub(crate) async fn causes(site: &Site, observed: &ObservedState) -> Vec<Diagnosis> {
+    let mut found = diagnose(site, observed).await;
+    found.retain(Diagnosis::is_cause);
+    found
+}
+
+/// Looks for causes while an operation waits for a healthy cluster.
+pub(crate) struct Lookout {
+    last: Instant,
+    /// The lasting causes so far.
+    seen: Vec<Diagnosis>,
+}
+
+impl Lookout {
+    /// Most waits are over sooner.
+    const PAUSE: Duration = Duration::from_secs(10);
+
+    pub(crate) fn new() -> Self {
+        Self {
+            last: Instant::now(),
+            seen: Vec::new(),
+        }
+    }
+
+    /// The causes, once waiting cannot help: one that lasts has been found twice.
+    pub(crate) async fn hopeless(
+        &mut self,
+        site: &Site,
+        observed: &ObservedState,
+    ) -> Option<Vec<Diagnosis>> {
+        if node_time::since(self.last) < Self::PAUSE {
+            return None;
+        }
+        let found = causes(site, observed).await;
+        self.last = Instant::now();
+        self.is_repeated(&found).then_some(found)
+    }
+
+    fn is_repeated(&mut self, found: &[Diagnosis]) -> bool {
+        let lasting = || found.iter().filter(|it| it.lasts);
+        let was_seen = |it: &Diagnosis| {
+            self.seen
+                .iter()
+                .any(|old| (old.rule, &old.nodes) == (it.rule, &it.nodes))
+        };
+        let is_repeated = lasting().any(was_seen);
+        self.seen.extend(lasting().cloned());
+        is_repeated
+    }
+}
