@@ -61,7 +61,7 @@ suite SUITES *OPTIONS: (build "--test" "vmtests")
 # The scenarios of CI; options as for `soak` (root)
 e2e *OPTIONS: (suite "ci" OPTIONS)
 
-# Every scenario, or some: `just soak mounts`, `just soak --part 2/6`, `just soak --list` (root, an idle machine)
+# Every scenario, or some: `just soak mounts`, `just soak --part 2/8`, `just soak --list` (root, an idle machine)
 soak *OPTIONS: (suite "ci,long" OPTIONS)
 
 # What is slow by nature: the matrices, every failpoint, statistics, emulated machines, every version; options as for `soak` (root)
@@ -132,9 +132,9 @@ reproduce:
 bless:
     INSTA_UPDATE=always cargo test --quiet --locked --workspace
 
-# Write the JSON Schema of cluster.yaml and its reference anew
+# Write the JSON Schema of cluster.yaml, its reference and that of the evidence anew
 schema:
-    REGENT_BLESS=1 cargo test --quiet --locked --test spec schema_and_reference
+    REGENT_BLESS=1 cargo test --quiet --locked --test spec --test evidence_fields -- schema_and_reference is_committed
 
 # Licences, sources and banned crates (needs cargo-deny; without the advisory database)
 deny:

@@ -31,7 +31,8 @@ section! {
         context "context": bool = false, switch();
         /// The port of that server. By default regent picks a free one from 20000 to 29999, and keeps it for the
         /// lab's life.
-        port "port": Option<u16> = None, optional_port(), omit "Option::is_none";
+        port "port": Option<u16> = None, optional_port(), omit "Option::is_none",
+            absent "a free one";
     }
 }
 

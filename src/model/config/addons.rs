@@ -25,7 +25,8 @@ section! {
         load_balancer "loadBalancer": bool = false, switch(), omit "std::ops::Not::not";
         /// The addresses for Services of type LoadBalancer: `FIRST-LAST` or a CIDR range, unused and within
         /// `network.cidr`. Required on servers. A lab defaults to the 13th to 20th address of `network.cidr`.
-        load_balancer_range "loadBalancerRange": Option<AddressRange> = None, optional("198.18.0.200-198.18.0.250", str::parse), omit "Option::is_none";
+        load_balancer_range "loadBalancerRange": Option<AddressRange> = None, optional("198.18.0.200-198.18.0.250", str::parse), omit "Option::is_none",
+            absent "from `network.cidr` in a lab";
         /// Installs metrics-server, for `kubectl top` and horizontal pod autoscaling.
         metrics_server "metricsServer": bool = false, switch(), omit "std::ops::Not::not";
     }

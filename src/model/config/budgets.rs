@@ -58,21 +58,27 @@ section! {
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
         /// Total time without a reachable endpoint, for each Service outside the system namespaces. See
         /// `docs/reference/workload-impact.md`.
-        service_outage "serviceOutage": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        service_outage "serviceOutage": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "no limit, except for a `pod:` target";
         /// The same limit for single Services, by `NAMESPACE/NAME`. It overrides `serviceOutage`.
         services "services": ServiceBudgets = ServiceBudgets::default(), service_budgets(), omit "ServiceBudgets::is_empty";
         /// Total time in which a Lease outside the system namespaces may be expired or released.
-        lease_unheld "leaseUnheld": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        lease_unheld "leaseUnheld": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "no limit";
         /// Number of container restarts outside the system namespaces, except those that the loss of the container's own
         /// node explains.
-        container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
+        container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none",
+            absent "no limit";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
         /// Where pods use their node's proxy, this limit and the next are `3s` for a fault, and the one after is `0s`.
-        informer_staleness "informerStaleness": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        informer_staleness "informerStaleness": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "`3s` with proxies";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
-        informer_failover "informerFailover": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        informer_failover "informerFailover": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "`3s` with proxies";
         /// Longest time that a client-go controller with a standby and a 15 s Lease may be without a leader.
-        time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "`0s` with proxies";
     }
 }
 

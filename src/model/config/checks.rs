@@ -58,20 +58,26 @@ section! {
         /// Two commands that show whether the application loses acknowledged writes.
         ledger "ledger": LedgerSpec = LedgerSpec::defaults(), nested(), omit "LedgerSpec::is_empty";
         /// The longest allowed outage. Only a `ledger` check may omit it.
-        budget "budget": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        budget "budget": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "required, except for `ledger`";
         /// The highest allowed share of failed attempts in any 30 s. By default there is no limit.
-        failures "failures": Option<FailureShare> = None, optional_word(), omit "Option::is_none";
+        failures "failures": Option<FailureShare> = None, optional_word(), omit "Option::is_none",
+            absent "no limit";
         /// The interval between attempts. The default is a twentieth of the budget, within 100ms to 500ms, or for a
         /// command within 250ms to 1s.
-        every "every": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        every "every": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "from `budget`";
         /// The time limit of one attempt. The default is 2s; for a command it is the budget, within 2s to 10s.
-        timeout "timeout": Option<Limit> = None, optional_word(), omit "Option::is_none";
+        timeout "timeout": Option<Limit> = None, optional_word(), omit "Option::is_none",
+            absent "`2s`, or from `budget`";
         /// Where connections start: `node` (the default) for a node that the fault does not hit, `host`, or a node's
         /// name. For a command it applies to `forward`.
-        from "from": Option<CheckOrigin> = None, optional_word(), omit "Option::is_none";
+        from "from": Option<CheckOrigin> = None, optional_word(), omit "Option::is_none",
+            absent "`node`";
         /// For `http`: the expected status, or a list of them. The default is any from 200 to 299. Redirects are not
         /// followed.
-        status "status": Vec<u16> = Vec::new(), statuses(), omit "Vec::is_empty";
+        status "status": Vec<u16> = Vec::new(), statuses(), omit "Vec::is_empty",
+            absent "200 to 299";
         /// For `http`: text that the response's body must contain.
         contains "contains": Option<String> = None, some_text("ok"), omit "Option::is_none";
         /// For `http`: request headers.

@@ -29,7 +29,8 @@ section! {
             omit "kubeadm_layout::is_default_etcd_data_dir";
         /// The repository from which servers pull the control plane's images, `registry.k8s.io` by default. Cannot be
         /// changed after the cluster is created.
-        image_repository "imageRepository": Option<String> = None, image_repository(), omit "Option::is_none";
+        image_repository "imageRepository": Option<String> = None, image_repository(), omit "Option::is_none",
+            absent "`registry.k8s.io`";
         /// Extra flags for `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, without the leading
         /// `--`. Each is a map, or kubeadm's list of `name` and `value`. regent refuses flags that it depends on, and
         /// flags that the component does not know.
@@ -43,7 +44,8 @@ section! {
         kubelet_config "kubeletConfig": BTreeMap<String, serde_json::Value> = BTreeMap::new(), kubelet_config(), omit "BTreeMap::is_empty";
         /// kube-proxy's mode in a cluster that regent creates, `nftables` by default. `iptables` and `ipvs` need
         /// upstream's images. `none` installs no kube-proxy. Cannot be changed after the cluster is created.
-        kube_proxy "kubeProxy": Option<KubeProxyMode> = None, optional_word(), omit "Option::is_none";
+        kube_proxy "kubeProxy": Option<KubeProxyMode> = None, optional_word(), omit "Option::is_none",
+            absent format!("`{}`", KubeProxyMode::default());
         /// A directory of kubeadm patches, relative to this file. Files are named `TARGET[SUFFIX][+TYPE].yaml` or
         /// `.json`, as for `kubeadm init --patches`. The patches apply on every node.
         patches "patches": Option<Utf8PathBuf> = None, directory("patches"), omit "Option::is_none";

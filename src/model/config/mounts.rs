@@ -67,7 +67,8 @@ section! {
         read_only "readOnly": bool = false, switch(), omit "std::ops::Not::not";
         /// The nodes that get the directory: `controlPlane`, `workers`, or names such as `w1`. By default every
         /// control-plane node and worker gets it.
-        nodes "nodes": Vec<String> = Vec::new(), words(|word| Ok(word.to_owned()), "[workers, m1]"), omit "Vec::is_empty";
+        nodes "nodes": Vec<String> = Vec::new(), words(|word| Ok(word.to_owned()), "[workers, m1]"), omit "Vec::is_empty",
+            absent "`[controlPlane, workers]`";
     }
 }
 

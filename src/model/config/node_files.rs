@@ -54,9 +54,11 @@ section! {
         /// The file's text.
         content "content": Option<String> = None, any_text("net.core.somaxconn = 4096"), omit "Option::is_none";
         /// The permissions in octal, `0644` by default.
-        mode "mode": Option<u32> = None, mode(), omit "Option::is_none";
+        mode "mode": Option<u32> = None, mode(), omit "Option::is_none",
+            absent "`0644`";
         /// The nodes that get the file. `all` means control-plane nodes and workers.
-        nodes "nodes": NodeGroup = NodeGroup::default(), word();
+        nodes "nodes": NodeGroup = NodeGroup::default(), word(),
+            absent format!("`{}`", NodeGroup::default());
     }
 }
 

@@ -29,7 +29,8 @@ section! {
         ca "ca": Option<Utf8PathBuf> = None, file("ca.pem"), omit "Option::is_none";
         /// `verify` checks the registry's certificate, `skip-verify` accepts any, and `none` uses plain HTTP. The default
         /// is `verify`, or `none` for a loopback host without `ca`.
-        tls "tls": Option<RegistryTls> = None, optional_word(), omit "Option::is_none";
+        tls "tls": Option<RegistryTls> = None, optional_word(), omit "Option::is_none",
+            absent "`verify`, except on loopback";
         /// The user name. It needs `passwordEnv` or `passwordFile`.
         username "username": Option<String> = None, username(), omit "Option::is_none";
         /// The environment variable that holds the password or access token.

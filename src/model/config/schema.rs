@@ -93,7 +93,7 @@ fn table(page: &mut String, title: &str, section: &Key, node: &Value) {
         let property = &node["properties"][name];
         let (values, meaning) = (values(property), description(property));
         let default = match key.keys() {
-            [] => default(node, name),
+            [] => default(node, key),
             _ => "see below".to_owned(),
         };
         let _ = writeln!(page, "| `{name}` | {values} | {default} | {meaning} |");
@@ -124,15 +124,17 @@ fn values(property: &Value) -> String {
     }
 }
 
-fn default(section: &Value, key: &str) -> String {
-    let required = section["required"]
-        .as_array()
-        .is_some_and(|keys| keys.iter().any(|other| other == key));
-    match &section["properties"][key]["default"] {
-        _ if required => "required".to_owned(),
-        Value::String(text) => format!("`{text}`"),
-        _ if section["properties"][key]["type"][0] == "boolean" => "`false`".to_owned(),
-        Value::Number(number) => format!("`{number}`"),
-        _ => "none".to_owned(),
+/// What applies if the file lacks a key.
+fn default(section: &Value, key: &Key) -> String {
+    let required = section["required"].as_array();
+    if required.is_some_and(|keys| keys.iter().any(|other| other == key.name)) {
+        return "required".to_owned();
     }
+    let written = section["properties"][key.name].get("default").cloned();
+    (key.absent)().unwrap_or_else(|| match written.or_else(key.omitted) {
+        Some(Value::String(text)) if !text.is_empty() => format!("`{text}`"),
+        Some(value @ (Value::Bool(_) | Value::Number(_))) => format!("`{value}`"),
+        Some(Value::Array(_) | Value::Object(_)) => "empty".to_owned(),
+        _ => "not set".to_owned(),
+    })
 }

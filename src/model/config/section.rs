@@ -13,7 +13,8 @@ use super::rule::{Description, nested};
 /// value. These options may follow the rule:
 /// - `omit "function"`: the serialized spec and the schema omit a value for which the function returns true;
 /// - `write "function"`: serializes the value in place of its own `Serialize`;
-/// - `from |spec| value`: computes the default from the keys that are declared earlier.
+/// - `from |spec| value`: computes the default from the keys that are declared earlier;
+/// - `absent text`: what the reference gives as the default, if the field does not hold the value that applies.
 ///
 /// After the keys, `also { field: Type = "key", function; }` declares an optional field that the function takes from the
 /// text of a key with a field of its own.
@@ -30,7 +31,8 @@ macro_rules! section {
                 $field:ident $key:literal: $Type:ty = $default:expr, $rule:expr
                 $(, omit $empty:literal)?
                 $(, write $writer:literal)?
-                $(, from |$read:ident| $late:expr)?;
+                $(, from |$read:ident| $late:expr)?
+                $(, absent $absent:expr)?;
             )+
         }
         $(also {$(
@@ -74,6 +76,11 @@ macro_rules! section {
                         let rule: $crate::config::rule::Rule<$Type> = $rule;
                         rule.what
                     },
+                    omitted: || None$(.or_else(|| {
+                        let _omit = $empty;
+                        serde_json::to_value::<$Type>($default).ok()
+                    }))?,
+                    absent: || None$(.or_else(|| Some(String::from($absent))))?,
                 }
             ),+];
 
@@ -117,6 +124,10 @@ pub(super) struct Key {
     pub(super) doc: &'static [&'static str],
     /// Describes the values that its rule accepts.
     pub(super) what: fn() -> Description,
+    /// Its default, if a serialized spec omits that.
+    pub(super) omitted: fn() -> Option<Value>,
+    /// What applies without it, in Markdown, if its default does not say.
+    pub(super) absent: fn() -> Option<String>,
 }
 
 impl Key {
@@ -126,6 +137,8 @@ impl Key {
             name: "",
             doc: S::ABOUT,
             what: || nested::<S>().what,
+            omitted: || None,
+            absent: || None,
         }
     }
 

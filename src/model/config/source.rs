@@ -18,10 +18,12 @@ section! {
     DownloadsSpec::defaults() {
         /// A base URL to use in place of `https://dl.k8s.io`, with the same layout below it. `REGENT_KUBERNETES_MIRROR`
         /// overrides it. A login goes in `~/.netrc`, or in the file that `NETRC` names.
-        kubernetes "kubernetes": Option<DownloadMirror> = None, mirror(), omit "Option::is_none";
+        kubernetes "kubernetes": Option<DownloadMirror> = None, mirror(), omit "Option::is_none",
+            absent "`https://dl.k8s.io`";
         /// A base URL to use in place of `https://github.com` for the releases of containerd, runc, the CNI plugins,
         /// crictl and etcd. `REGENT_GITHUB_MIRROR` overrides it.
-        github "github": Option<DownloadMirror> = None, mirror(), omit "Option::is_none";
+        github "github": Option<DownloadMirror> = None, mirror(), omit "Option::is_none",
+            absent "`https://github.com`";
         /// A PEM file of CA certificates to trust for these downloads in addition to the host's, relative to this file.
         ca_file "caFile": Option<Utf8PathBuf> = None, credential("company-ca.pem"), omit "Option::is_none";
     }

@@ -17,14 +17,18 @@ section! {
     #[derive(Default)]
     SshSpec::defaults() {
         /// The login user: root, or a user with passwordless `sudo`.
-        user "user": Option<String> = None, user(), omit "Option::is_none";
+        user "user": Option<String> = None, user(), omit "Option::is_none",
+            absent "as for your `ssh`";
         /// The SSH port.
-        port "port": Option<u16> = None, port(), omit "Option::is_none";
+        port "port": Option<u16> = None, port(), omit "Option::is_none",
+            absent "as for your `ssh`";
         /// The SSH identity file for servers and jump hosts, relative to this file. By default `ssh` uses its agent and
         /// its default keys.
-        key "key": Option<Utf8PathBuf> = None, key(), omit "Option::is_none";
+        key "key": Option<Utf8PathBuf> = None, key(), omit "Option::is_none",
+            absent "as for your `ssh`";
         /// Jump hosts in `ProxyJump` syntax: a comma-separated list of `[USER@]HOST[:PORT]`, or `none`.
-        jump "jump": Option<Jump> = None, jump(), omit "Option::is_none";
+        jump "jump": Option<Jump> = None, jump(), omit "Option::is_none",
+            absent "as for your `ssh`";
     }
 }
 

@@ -69,7 +69,8 @@ section! {
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
         /// The timeout for draining one node: a Go duration of at most 24h. By default each pod gets its termination
         /// grace period plus three minutes. Changing it recreates no node.
-        drain_timeout "drainTimeout": Option<Limit> = None, timeout(), omit "Option::is_none";
+        drain_timeout "drainTimeout": Option<Limit> = None, timeout(), omit "Option::is_none",
+            absent "by pod";
         /// With `refused`, the file may list only `adopted` nodes.
         joining "joining": Consent = Consent::default(), word(), omit "Consent::is_allowed";
         /// With `refused`, the cluster is read-only: every command that would change it fails at once. `status`,
@@ -78,7 +79,8 @@ section! {
         /// Only for a cluster with container nodes, which earlier releases created on servers. With `host`, `regent up`
         /// converts its control-plane nodes and workers to host nodes, one at a time. Without this key, they stay as they
         /// are, and a new server becomes a host node. `container` is refused for a server that has no container node.
-        install "install": Option<Install> = None, optional_word(), omit "Option::is_none";
+        install "install": Option<Install> = None, optional_word(), omit "Option::is_none",
+            absent "`host` for a new server";
         /// Where new host nodes of an adopted cluster get kubeadm, kubelet and kubectl. With `store`, regent installs
         /// binaries from its store. With `peers`, they get the repository and the package versions of an existing node.
         packages "packages": PackageSource = PackageSource::default(), word(), omit "PackageSource::is_store";
@@ -97,7 +99,8 @@ section! {
         /// How soon pods leave a lost node: after about 30 s with `fast`, or after Kubernetes' six minutes with `stock`.
         /// Without this key, a new cluster gets `stock` on servers and `fast` in a lab, and an existing cluster keeps what it
         /// has. A change recreates no node.
-        pod_failover "podFailover": Option<PodFailover> = None, optional_word(), omit "Option::is_none";
+        pod_failover "podFailover": Option<PodFailover> = None, optional_word(), omit "Option::is_none",
+            absent "`fast` in a lab, `stock` on servers";
         /// Address ranges, DNS and the CNI plugin.
         network "network": NetworkSpec = NetworkSpec::defaults(), nested(), write "dual_stack::write";
         /// The lab's entry in your kubeconfig.
@@ -202,7 +205,8 @@ section! {
         schedulable "schedulable": bool = false, switch(), omit "std::ops::Not::not";
         /// Whether each node renews its certificates when two thirds of their lifetime have passed, without regent. The
         /// default is `true` for nodes that regent installs, and `false` for adopted ones.
-        renew_certificates "renewCertificates": Option<bool> = None, optional_switch(), omit "Option::is_none";
+        renew_certificates "renewCertificates": Option<bool> = None, optional_switch(), omit "Option::is_none",
+            absent "`true`, but not on adopted nodes";
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
@@ -294,7 +298,8 @@ section! {
         /// kubeadm's `controlPlaneEndpoint`, as `HOST[:PORT]`, if it is not the address with the API port. The default
         /// port is 6443. It names the `external` load balancer or, with `endpoint: none`, the node. Every server must be
         /// able to resolve it.
-        name "name": Option<EndpointName> = None, optional("api.example.org:6443", str::parse), omit "Option::is_none";
+        name "name": Option<EndpointName> = None, optional("api.example.org:6443", str::parse), omit "Option::is_none",
+            absent "the address and the API port";
         /// Existing servers, in the format of `controlPlane.machines`. The first becomes `lb1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
         /// The number of load balancer nodes. With `machines`, it is the number of its entries. With a single one, clients
@@ -304,7 +309,8 @@ section! {
         /// The virtual IP of the control plane endpoint on servers: an unused address in their network. With `endpoint:
         /// none` and several control-plane nodes, the address of one of them. A lab uses the 10th address of
         /// `network.cidr`.
-        address "address": Option<Ipv4Addr> = None, address(), omit "Option::is_none";
+        address "address": Option<Ipv4Addr> = None, address(), omit "Option::is_none",
+            absent "from `network.cidr` in a lab";
         /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
         // Enough for haproxy and an SSH server, with a margin.
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
@@ -315,7 +321,8 @@ section! {
         /// `kubeadm-docs` uses the example in kubeadm's high availability guide.
         /// Without this key, a new cluster gets `fastest` in a lab and `fast` on servers, and an existing cluster keeps what
         /// it has. A change recreates no node.
-        tuning "tuning": Tuning = Tuning::default(), word();
+        tuning "tuning": Tuning = Tuning::default(), word(),
+            absent "`fastest` in a lab, `fast` on servers";
     }
 }
 
@@ -334,7 +341,8 @@ section! {
         /// The Service range, from /12 to /24. It may be dual-stack like `podSubnet`.
         service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), dual_stack::ranges();
         /// The cluster's DNS domain, `cluster.local` by default. Cannot be changed after the cluster is created.
-        dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none";
+        dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none",
+            absent format!("`{}`", super::layout::DNS_DOMAIN);
         /// The CNI plugin. `bridge` sets up a bridge on every node and routes between the nodes. `flannel` installs
         /// Flannel with VXLAN. With `none`, the cluster runs its own plugin, such as Calico or Cilium, which is already
         /// installed or comes from `manifests`. Cannot be changed after the cluster is created.
@@ -386,7 +394,8 @@ section! {
         /// control-plane nodes with 20. It cannot be changed on an existing lab.
         slowdown "slowdown": u8 = 1, whole_number(1..=super::slowdown::MAX), omit "super::slowdown::is_real_time";
         /// The size of each new virtual machine's sparse disk, which is 40GiB by default.
-        disk "disk": Option<Memory> = None, super::disk::size(), omit "Option::is_none";
+        disk "disk": Option<Memory> = None, super::disk::size(), omit "Option::is_none",
+            absent format!("`{}`", super::disk::DEFAULT);
         /// The libvirt daemon. `private` starts one for the lab. `lxc:///system` and `qemu:///system` use the host's
         /// daemon, which must run QEMU as root (`user` in qemu.conf) because only root can read a lab's files.
         /// `qemu+ssh://[USER@]HOST[:PORT]/system` uses the daemon of another host, where the user must be root. That
@@ -422,7 +431,8 @@ section! {
         /// REGENT_S3_SECRET_ACCESS_KEY.
         s3 "s3": Option<super::Bucket> = None, optional_word(), omit "Option::is_none";
         /// The region of `s3`. The default is the one in an AWS host name, or else `us-east-1`.
-        s3_region "s3Region": Option<String> = None, super::rule::optional("eu-central-1", super::bucket::parse_region), omit "Option::is_none";
+        s3_region "s3Region": Option<String> = None, super::rule::optional("eu-central-1", super::bucket::parse_region), omit "Option::is_none",
+            absent "from the host name, or `us-east-1`";
     }
 }
 

@@ -28,24 +28,31 @@ section! {
         address "address": Ipv4Addr = address, super::address().required("write the address at which the other nodes reach this server");
         /// The name of a host node. The default is the server's host name in lower case. It cannot be changed while the
         /// node is in the cluster.
-        name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none";
+        name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none",
+            absent "its host name";
         /// Overrides the top-level `install`. `host` converts this one container node. A dedicated load balancer is
         /// converted only by this key.
-        install "install": Option<Install> = None, optional_word(), omit "Option::is_none";
+        install "install": Option<Install> = None, optional_word(), omit "Option::is_none",
+            absent "the top-level `install`";
         /// The server's CPU architecture. `regent init --ssh` and `regent adopt` write it. arm64 is untried on real
         /// servers.
         architecture "architecture": Architecture = Architecture::Amd64, install::architecture(), omit "Architecture::is_amd64";
         /// The SSH host name or address, if it differs from `address`. regent changes nothing on a host that does not
         /// have `address`.
-        host "host": Option<String> = None, ssh::host(), omit "Option::is_none";
+        host "host": Option<String> = None, ssh::host(), omit "Option::is_none",
+            absent "`address`";
         /// Overrides `ssh.user`.
-        user "user": Option<String> = None, ssh::user(), omit "Option::is_none";
+        user "user": Option<String> = None, ssh::user(), omit "Option::is_none",
+            absent "`ssh.user`";
         /// Overrides `ssh.port`.
-        port "port": Option<u16> = None, ssh::port(), omit "Option::is_none";
+        port "port": Option<u16> = None, ssh::port(), omit "Option::is_none",
+            absent "`ssh.port`";
         /// Overrides `ssh.key`.
-        key "key": Option<Utf8PathBuf> = None, ssh::key(), omit "Option::is_none";
+        key "key": Option<Utf8PathBuf> = None, ssh::key(), omit "Option::is_none",
+            absent "`ssh.key`";
         /// Overrides `ssh.jump`.
-        jump "jump": Option<Jump> = None, ssh::jump(), omit "Option::is_none";
+        jump "jump": Option<Jump> = None, ssh::jump(), omit "Option::is_none",
+            absent "`ssh.jump`";
         /// Labels for this Node. They are added to the role's labels, and take precedence over them.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
     }
