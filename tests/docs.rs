@@ -92,7 +92,7 @@ fn regent_commands(text: &str) -> Vec<Vec<String>> {
         // A line with broken quoting is split at spaces instead, so that it is still checked.
         let words = shlex::split(line)
             .unwrap_or_else(|| line.split_whitespace().map(str::to_owned).collect());
-        for command in words.split(|word| ["&&", "|", ">"].contains(&word.as_str())) {
+        for command in words.split(|word| ["&&", "||", "|", ">"].contains(&word.as_str())) {
             let command = match command {
                 [sudo, rest @ ..] if sudo == "sudo" => rest,
                 _ => command,
@@ -119,6 +119,18 @@ fn relative_links_and_anchors_resolve() {
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
     assert!(checked > 100, "found only {checked} links");
+}
+
+#[test]
+fn only_the_contributors_pages_link_to_the_source() {
+    for (page, text) in pages().unwrap() {
+        let is_in = |name| page.iter().any(|part| part == name);
+        if !["adr", "contributing", "design.md"].into_iter().any(is_in) {
+            let mut links = relative_links(&text);
+            links.retain(|link| link.trim_start_matches("../").starts_with("src/"));
+            assert!(links.is_empty(), "{}: {links:?}", page.display());
+        }
+    }
 }
 
 #[test]
