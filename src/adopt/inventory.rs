@@ -61,7 +61,8 @@ impl Inventory {
             Some(path) if !path.exists() && !path.as_str().contains(',') => {
                 return Err(InventoryError::Missing(path.to_owned()));
             }
-            Some(path) => match parse(&tokio::fs::read(path).await.unwrap_or_default()) {
+            Some(path) => match parse(&regent_model::file::read_document(path).unwrap_or_default())
+            {
                 Some(inventory) => inventory,
                 None => listed(path).await?,
             },

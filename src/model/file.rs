@@ -99,8 +99,13 @@ pub fn read_versioned<T: DeserializeOwned>(
 /// The limit for a state file. The record of 224 workers has 10 MB for each of its three plans.
 pub const MAX_STATE: u64 = 128 << 20;
 
-/// The limit for a lock file, a baseline, a matrix, a run or a verdict. Parsing takes up to 20 times their size.
+/// The limit for a file without one of its own, such as a lock file or a verdict. Parsing takes up to 20 times its size.
 pub const MAX_DOCUMENT: u64 = 16 << 20;
+
+/// Reads a file or a pipe of at most [`MAX_DOCUMENT`] bytes.
+pub fn read_document(path: impl AsRef<std::path::Path>) -> io::Result<Vec<u8>> {
+    read_at_most(path, MAX_DOCUMENT)
+}
 
 /// Reads a file or a pipe, unless it has more than `limit` bytes.
 pub fn read_at_most(path: impl AsRef<std::path::Path>, limit: u64) -> io::Result<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! Decodes files, makes text from a cluster or a command fit to print, and stores values as text.
 
-use crate::file::{MAX_DOCUMENT, read_at_most};
+use crate::file::read_document;
 
 /// Bytes that are no text. Its messages quote none of them, because they may be a secret.
 #[derive(derive_more::Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
 
 /// Reads a text file that a user may have edited. See [`decode`].
 pub fn read_to_string(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
-    Ok(decode(&read_at_most(path, MAX_DOCUMENT)?)?)
+    Ok(decode(&read_document(path)?)?)
 }
 
 /// Returns `text` as one line of at most `max_chars` characters that a terminal only displays. Line breaks and tabs

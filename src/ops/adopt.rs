@@ -155,7 +155,7 @@ async fn conclude(
 }
 
 fn has_content(path: &Utf8Path, text: &str) -> bool {
-    std::fs::read(path).is_ok_and(|old| old == text.as_bytes())
+    regent_model::file::read_document(path).is_ok_and(|old| old == text.as_bytes())
 }
 
 /// Writes the file and its patches, and returns the paths that are new.
@@ -181,7 +181,7 @@ fn write_files(
     files.insert(0, (file.to_owned(), &description.text));
     files.retain(|(path, text)| !has_content(path, text));
     let mut conflicts = files.iter().map(|(path, _)| path).chain(&others);
-    if let Some(path) = conflicts.find(|path| std::fs::read(path).is_ok()) {
+    if let Some(path) = conflicts.find(|path| path.is_file()) {
         return Err(AdoptRefusal::FileExists(path.clone()).into());
     }
     for (path, text) in &files {

@@ -24,7 +24,7 @@ impl Expiry {
     pub(super) fn of(user: &AuthInfo, admin: bool) -> Self {
         let pem = match (&user.client_certificate_data, &user.client_certificate) {
             (Some(data), _) => STANDARD.decode(data.trim()).ok(),
-            (None, Some(path)) => std::fs::read(path).ok(),
+            (None, Some(path)) => regent_model::file::read_document(path).ok(),
             (None, None) => None,
         };
         let on = pem.and_then(|pem| certificate::end(&pem));

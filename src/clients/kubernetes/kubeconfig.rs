@@ -72,7 +72,7 @@ pub fn read_complete_kubeconfig(path: &Utf8Path) -> Result<String, String> {
 }
 
 fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = regent_model::text::read_to_string(path).map_err(|error| error.to_string())?;
     let file = parse(&text).map_err(|error| error.to_string())?;
     let (cluster, user) = first_entries(file);
     let cluster = cluster.ok_or("it names no cluster")?;
@@ -118,7 +118,7 @@ pub fn trusted_ca(path: &Utf8Path) -> Option<String> {
 
 /// The CA certificate (PEM) that a kubeconfig file trusts.
 pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
-    let text = std::fs::read_to_string(path).ok()?;
+    let text = regent_model::text::read_to_string(path).ok()?;
     let file = Kubeconfig::from_yaml(&text).ok()?;
     let cluster = file.clusters.into_iter().next()?.cluster?;
     authority_of(&cluster).ok()

@@ -13,6 +13,7 @@ use regent_clients::kubernetes;
 use regent_infra::node::{Node, NodeError, script_file};
 use regent_infra::site::Site;
 use regent_model::certificate;
+use regent_model::file::read_document;
 use regent_model::name::NodeName;
 use regent_model::plan::{NodePlan, NodeRole};
 use tokio::time::{Instant, timeout_at};
@@ -56,9 +57,9 @@ pub(super) async fn identity(
         .and_then(|client| client.files.as_ref())
     {
         return Some(Identity {
-            authority: tokio::fs::read(authority).await.ok()?,
-            certificate: tokio::fs::read(certificate).await.ok()?,
-            key: tokio::fs::read(key).await.ok()?,
+            authority: read_document(authority).ok()?,
+            certificate: read_document(certificate).ok()?,
+            key: read_document(key).ok()?,
         });
     }
     let nodes = site.plan.nodes.iter();

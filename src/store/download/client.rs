@@ -1,6 +1,6 @@
 //! Builds the store's HTTP client: its timeouts, redirects, proxies, and the CAs that it trusts.
 
-use std::{env, fs};
+use std::env;
 
 use camino::Utf8Path;
 use reqwest::blocking::Client;
@@ -82,7 +82,8 @@ fn root_certificates(ca_file: Option<&Utf8Path>) -> Result<Vec<Certificate>, Dow
             name: format!("downloads.caFile ({path})"),
             reason,
         };
-        let own = certificates_in(&fs::read(path).map_err(|error| unusable(error.to_string()))?);
+        let pem = regent_model::file::read_document(path);
+        let own = certificates_in(&pem.map_err(|error| unusable(error.to_string()))?);
         if own.is_empty() {
             return Err(unusable("it has no PEM certificate".to_owned()));
         }

@@ -1,7 +1,7 @@
 //! Logins for download mirrors: from a URL, or from the user's netrc file.
 
+use std::env;
 use std::path::PathBuf;
-use std::{env, fs};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use percent_encoding::percent_decode_str;
@@ -45,7 +45,8 @@ pub(super) struct Netrc(Vec<(String, Login)>);
 impl Netrc {
     /// Reads the file that `NETRC` names, or else `~/.netrc` if it is readable.
     pub(super) fn of_this_user() -> Result<Self, DownloadError> {
-        let read = |path: &PathBuf| fs::read(path).map(|text| Self::parse(&text));
+        let read =
+            |path: &PathBuf| regent_model::file::read_document(path).map(|text| Self::parse(&text));
         match env::var_os("NETRC").filter(|path| !path.is_empty()) {
             Some(path) => read(&PathBuf::from(&path)).map_err(|error| DownloadError::Setting {
                 name: format!("NETRC ({})", path.display()),

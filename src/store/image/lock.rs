@@ -151,7 +151,7 @@ impl Lock {
     /// When it cannot be read.
     pub fn identity() -> Result<(Option<Utf8PathBuf>, Sha256), LockError> {
         let path = Utf8Path::new(NAME);
-        match regent_model::file::read_at_most(path, regent_model::file::MAX_DOCUMENT) {
+        match regent_model::file::read_document(path) {
             Ok(text) => {
                 let whole = camino::absolute_utf8(path).map_err(at(path))?;
                 Ok((Some(whole), Sha256::of(&text)))

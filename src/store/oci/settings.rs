@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::net::IpAddr;
 
 use base64::Engine as _;
@@ -14,9 +13,6 @@ use serde::Deserialize;
 
 use super::OciError;
 use crate::download::certificates_in;
-
-/// The size limit of a CA, password or auth file.
-const MAX_FILE: u64 = 4 << 20;
 
 /// A host that serves a registry's images: the registry itself, or a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -204,12 +200,7 @@ pub fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, 
 
 fn read(host: &str, key: &str, file: &Utf8Path) -> Result<String, OciError> {
     let file = with_home(file);
-    let read = || -> std::io::Result<String> {
-        let mut bytes = Vec::new();
-        File::open(&file)?.take(MAX_FILE).read_to_end(&mut bytes)?;
-        Ok(regent_model::text::decode(&bytes)?)
-    };
-    read().map_err(|error| {
+    regent_model::text::read_to_string(&file).map_err(|error| {
         OciError::settings(host, format!("cannot read its `{key}` {file}: {error}"))
     })
 }

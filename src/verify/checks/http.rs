@@ -60,7 +60,8 @@ fn roots(path: &Utf8Path) -> Result<RootCertStore, TlsError> {
     if !path.is_file() {
         return Err(TlsError::NoFile(path.into()));
     }
-    let pem = std::fs::read(path).map_err(|error| TlsError::Read(path.into(), error))?;
+    let pem = regent_model::file::read_document(path)
+        .map_err(|error| TlsError::Read(path.into(), error))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
     match roots.is_empty() {

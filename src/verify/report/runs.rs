@@ -59,9 +59,7 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
         let page = format!("{link}/matrix.{}", if drawn { "html" } else { "md" });
         return Some(context! { class, word => "MATRIX", name, page, summary });
     }
-    let text =
-        regent_model::file::read_at_most(at.join("verdict.json"), regent_model::file::MAX_DOCUMENT)
-            .ok()?;
+    let text = regent_model::file::read_document(at.join("verdict.json")).ok()?;
     let page = format!("{link}/report.html");
     Some(match serde_json::from_slice::<Verdict>(&text) {
         Ok(verdict) => {
