@@ -141,6 +141,7 @@ pub fn recovery() -> Vec<Journey> {
             Long(causes::a_full_disk_is_announced_and_named),
             Long(causes::a_dead_webhook_ends_the_wait),
             Long(causes::more_memory_repairs_masters_that_are_out_of_it),
+            Long(causes::a_large_backup_is_streamed),
         },
         journey! { "commands", 5 minutes, Independent,
             Fixture(basics::two_masters_come_up),

@@ -201,3 +201,14 @@ pub fn more_memory_repairs_masters_that_are_out_of_it(lab: &Lab) -> Result {
     lab.has_stored("before-the-kills")?;
     lab.is_unchanged()
 }
+
+/// The earlier step has left a database of several hundred megabytes.
+pub fn a_large_backup_is_streamed(lab: &Lab) -> Result {
+    const PEAK: &str = r"regent backup --out large.age >/dev/null &
+        while now=$(awk '/^VmHWM/ { print $2 * 1024 }' /proc/$!/status) && [ $now ]; do peak=$now; sleep 0.1; done
+        wait $! && printf %s $peak";
+    let size = lab.ssh("m1", "stat --format %s /var/lib/etcd/member/snap/db")?;
+    let (size, peak): (u64, u64) = (size.trim().parse()?, lab.shell(PEAK)?.parse()?);
+    println!("        {peak} bytes of memory for a database of {size}");
+    expect(peak < size / 2, "less memory than half of the database")
+}
