@@ -22,8 +22,12 @@ pub(crate) use self::evidence::Evidence;
 pub(crate) use self::rules::{NODE_SILENT, OUT_OF_MEMORY, apply};
 use crate::{CheckKind, ObservedState};
 
-/// Shows what keeps a node busy, and what hangs on it.
-pub(crate) const LIST_PROCESSES: &str = "ps -eo stat,pcpu,etime,args --sort=-pcpu";
+/// The advice for a node that answers on SSH, but whose state cannot be read.
+pub(crate) fn why_it_may_hang(node: &NodeName) -> String {
+    format!(
+        "it may be overloaded, or a mount or systemd may hang; see `regent ssh {node} 'ps -eo stat,pcpu,etime,args --sort=-pcpu'`"
+    )
+}
 
 /// What a finding means for the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

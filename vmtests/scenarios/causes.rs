@@ -131,7 +131,10 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
 /// Reading a named pipe hangs like reading from a dead mount.
 pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
     const FILE: &str = "/etc/regent/raise-etcd-weight";
-    lab.ssh("m2", &format!("mv {FILE} /root/kept && mkfifo {FILE}"))?;
+    lab.ssh(
+        "m2",
+        &format!("mkfifo /run/dead && mount --bind /run/dead {FILE}"),
+    )?;
     let line = finding(
         lab,
         &[
@@ -139,7 +142,8 @@ pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
             "m2: the node answers on SSH, but regent cannot read its state",
         ],
     )?;
-    contains(lab.shell(command(&line)?)?, FILE)?;
+    let look = line.split('`').nth(1).ok_or("no command")?;
+    contains(lab.shell(look)?, FILE)?;
     let printed = lab.refuses(
         "replace m3 --verbose",
         FAILED,
@@ -149,8 +153,7 @@ pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
         ],
     )?;
     expect(printed.matches("m2: start").count() < 3, &printed)?;
-    lab.ssh("m2", &format!("pkill -x sha256sum; mv /root/kept {FILE}"))?;
-    lab.run("up").map(drop)
+    paste(lab, &line)
 }
 
 pub fn no_node_is_replaced_during_a_fault(lab: &Lab) -> Result {

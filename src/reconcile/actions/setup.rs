@@ -19,7 +19,7 @@ use regent_store::image::NodeImage;
 
 use crate::actions::load_balancer::RUNS_AS_IT_IS;
 use crate::actions::{adopted_services, host, shell};
-use crate::diagnosis::LIST_PROCESSES;
+use crate::diagnosis::why_it_may_hang;
 use crate::lookup::{changed_if, node_file, planned, planned_or_leaving, session, unknown_node};
 use crate::observe::node::observe_node;
 use crate::{ObserveTimeouts, Outcome, ReconcileError, fingerprint};
@@ -62,8 +62,7 @@ pub(crate) async fn await_observation(site: &Site, name: &NodeName) -> Result<()
     let observed = wait::until(limit, Duration::from_secs(1), attempt).await;
     observed.map_err(|late| {
         let problem = format!("it answers on SSH, but regent still cannot read its state {late}");
-        let remedy = format!("it may be overloaded, or a mount or systemd may hang; see `regent ssh {name} '{LIST_PROCESSES}'`");
-        ReconcileError::refused_on(name, problem, remedy)
+        ReconcileError::refused_on(name, problem, why_it_may_hang(name))
     })
 }
 

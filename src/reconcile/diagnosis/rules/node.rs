@@ -6,9 +6,9 @@ use regent_model::name::NodeName;
 use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 
 use super::{Facts, Found};
-use crate::diagnosis::LIST_PROCESSES;
 use crate::diagnosis::evidence::{Component, Disk, Exit, NodeEvidence, Process, quote};
 use crate::diagnosis::messages::{Repair, recognise};
+use crate::diagnosis::why_it_may_hang;
 use crate::{Inside, NodeObservation, Stage};
 
 /// Kubelet waits for up to five minutes before it restarts a container.
@@ -155,27 +155,28 @@ pub(super) fn silent(it: &NodeFacts<'_>) -> Option<Found> {
     let Inside::Silent(why) = it.all.observed.nodes.get(it.name())? else {
         return None;
     };
+    let (why, is_in_lab) = (quote(why)?, it.node.kind() == NodeKind::Lab);
+    // A container has no reset button.
+    let restart = format!(
+        "restart it with `regent node power-cut {} && regent up`",
+        it.name()
+    );
     if it.evidence.is_some() {
+        let mut remedy = why_it_may_hang(it.name());
+        if is_in_lab {
+            remedy += &format!(", and if it stays so, {restart}");
+        }
         return Some(Found::new(
-            format!(
-                "the node answers on SSH, but regent cannot read its state ({})",
-                quote(why)?
-            ),
-            format!(
-                "it may be overloaded, or a mount or systemd may hang; see {}",
-                it.ssh(LIST_PROCESSES)
-            ),
+            format!("the node answers on SSH, but regent cannot read its state ({why})"),
+            remedy,
         ));
     }
-    let remedy = match it.node.kind() {
-        NodeKind::Lab => format!(
-            "if this host is not overloaded, restart it with `regent node reset {}`",
-            it.name()
-        ),
-        _ => "check the server's load and network".to_owned(),
+    let remedy = match is_in_lab {
+        true => format!("if this host is not overloaded, {restart}"),
+        false => "check the server's load and network".to_owned(),
     };
     Some(Found::new(
-        format!("the node runs, but does not answer ({})", quote(why)?),
+        format!("the node runs, but does not answer ({why})"),
         remedy,
     ))
 }
