@@ -4,7 +4,7 @@ use super::{PROCESSES, describe, is_of, masters, under_load};
 use crate::harness::prelude::*;
 use crate::harness::rack::SWITCH;
 use crate::harness::rack::systems::{DEBIAN, LIKE_UBUNTU, OLDER_DEBIAN};
-use crate::harness::servers::{ENDPOINT, FIRST, SECOND, Servers, THIRD};
+use crate::harness::servers::{ENDPOINT, FIRST, SECOND, Servers, THIRD, VERSION};
 use crate::harness::store;
 use crate::scenarios::versions::newest;
 
@@ -133,6 +133,16 @@ pub fn three_servers_are_bare(workspace: &Workspace) -> Result<Servers> {
     Servers::start(workspace, &[&DEBIAN; 3])
 }
 
+/// A mirrored release needs no build. CI has none of the default version for host nodes.
+pub fn three_servers_have_a_mirror(workspace: &Workspace) -> Result<Servers> {
+    three_servers_are_bare(workspace)?.with_mirror(&[VERSION])
+}
+
+fn describe_the_pair(servers: &Servers) -> Result {
+    let keys = behind_two_balancers();
+    describe(servers, &format!("kubernetes: {VERSION}\n{keys}"))
+}
+
 /// The keys for one control-plane node behind two dedicated load balancers.
 pub(super) fn behind_two_balancers() -> String {
     format!(
@@ -145,7 +155,7 @@ pub(super) fn behind_two_balancers() -> String {
 pub fn an_address_that_cannot_move_is_refused(servers: &Servers) -> Result {
     const SWITCH_DROPS: &str =
         "ebtables --append FORWARD --protocol IPv4 --jump DROP --ip-destination";
-    describe(servers, &behind_two_balancers())?;
+    describe_the_pair(servers)?;
     servers.shell(&format!("{SWITCH_DROPS} {ENDPOINT}"))?;
     let nowhere = format!("the virtual IP {ENDPOINT} to {SECOND} or {THIRD},");
     servers.refuses("up", LACKING, &[&nowhere, "external: ADDRESS"])?;
@@ -170,7 +180,7 @@ pub fn an_address_that_cannot_move_is_refused(servers: &Servers) -> Result {
 
 /// Two servers are dedicated load balancers for a third, and get no Kubernetes. The cluster survives the loss of either.
 pub fn servers_are_load_balancers(servers: &Servers) -> Result {
-    describe(servers, &behind_two_balancers())?;
+    describe_the_pair(servers)?;
     servers.run("up")?;
     servers.on(2, "systemctl is-active regent-haproxy; test ! -e /usr/bin/kubelet; test ! -e /usr/local/bin/containerd")?;
     for balancer in ["lb1", "lb2"] {
