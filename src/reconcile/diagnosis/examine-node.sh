@@ -6,7 +6,7 @@
 backups=$1
 shift
 date +now=%s
-read -r text </proc/sys/net/ipv4/ip_forward && echo "forwarding=$text"
+sed 's/^/forwarding=/' /proc/sys/net/ipv4/ip_forward
 
 for directory in "$REGENT_ETCD_DATA" /var/lib/containerd /var/lib/kubelet /var/log; do
 	[ -d "$directory" ] || continue
