@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::api::Api;
 
 use super::{Kubernetes, KubernetesError, failed};
@@ -44,14 +44,32 @@ impl Kubernetes {
         if let Some(address) = addresses.find_map(|it| socket(it, port.port)) {
             return Ok(Backends::ClusterIp(address));
         }
-        let api: Api<EndpointSlice> = self.api(namespace);
-        let selector = format!("kubernetes.io/service-name={name}");
-        let slices = self.list(api, &selector, "list EndpointSlices").await?;
+        let slices = self.slices(namespace, name).await?;
         let ready: Vec<_> = slices.iter().flat_map(|it| ready(it, port)).collect();
         match ready.is_empty() {
             true => missing("has no ready endpoint"),
             false => Ok(Backends::Endpoints(ready)),
         }
+    }
+
+    /// Whether a Service has a ready endpoint for any port.
+    pub(super) async fn has_endpoint(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<bool, KubernetesError> {
+        let slices = self.slices(namespace, name).await?;
+        Ok(slices.iter().flat_map(|it| &it.endpoints).any(is_ready))
+    }
+
+    async fn slices(
+        &self,
+        namespace: &str,
+        service: &str,
+    ) -> Result<Vec<EndpointSlice>, KubernetesError> {
+        let selector = format!("kubernetes.io/service-name={service}");
+        self.list(self.api(namespace), &selector, "list EndpointSlices")
+            .await
     }
 }
 
@@ -74,11 +92,14 @@ fn ready(slice: &EndpointSlice, port: &ServicePort) -> Vec<(SocketAddrV4, Option
     let mut ports = slice.ports.iter().flatten();
     let target = ports.find(|it| name(&it.name) == name(&port.name));
     let endpoints = slice.endpoints.iter().filter_map(|endpoint| {
-        let is_ready = endpoint.conditions.as_ref().and_then(|it| it.ready);
         let address = socket(endpoint.addresses.first()?, target?.port?)?;
-        (is_ready != Some(false)).then(|| (address, endpoint.node_name.clone()))
+        is_ready(endpoint).then(|| (address, endpoint.node_name.clone()))
     });
     endpoints.collect()
+}
+
+fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|it| it.ready) != Some(false)
 }
 
 fn socket(address: &str, port: i32) -> Option<SocketAddrV4> {

@@ -97,7 +97,7 @@ impl Case {
     }
 }
 
-fn webhook(error: &str) -> Option<DeadWebhook> {
+fn webhook(lacks_endpoint: bool) -> Option<DeadWebhook> {
     let (name, configuration) = (
         "policy.example.org".into(),
         "validatingwebhookconfigurations/policy".into(),
@@ -106,8 +106,9 @@ fn webhook(error: &str) -> Option<DeadWebhook> {
         name,
         configuration,
         index: 1,
-        error: error.into(),
+        error: "connection refused".into(),
         blocks_leases: true,
+        lacks_endpoint,
     })
 }
 
@@ -152,7 +153,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with(silent),
         new().with(silent).prints("w1", ""),
         new().with(|it| it.member("m2").errors.push("memberID:1 alarm:NOSPACE".into())),
-        new().with(|it| it.evidence.webhook = webhook("no endpoints available for service \"policy\"")),
+        new().with(|it| it.evidence.webhook = webhook(true)),
         new().prints("m2", "disk=rw 8500000000 1500000000 0 0 /var/lib/containerd"),
         new().prints("m2", "memory=150 2048"),
         new().with(|it| it.member("m2").size = 1966 << 20),
@@ -239,20 +240,15 @@ fn a_cause_on_a_worker_hides_no_failure_of_the_control_plane() {
 
 #[test]
 fn a_wait_ends_at_the_second_sight_of_a_lasting_cause() {
-    let found = |error| {
+    let found = |lacks_endpoint| {
         Case::new()
-            .with(|it| it.evidence.webhook = webhook(error))
+            .with(|it| it.evidence.webhook = webhook(lacks_endpoint))
             .while_failing()
     };
     let mut lookout = Lookout::new();
-    let ends = [
-        "connection refused",
-        "connection refused",
-        "no endpoints available",
-        "no endpoints available",
-    ];
+    let lacks_endpoint = [false, false, true, true];
     assert_eq!(
-        ends.map(|error| lookout.is_repeated(&found(error))),
+        lacks_endpoint.map(|it| lookout.is_repeated(&found(it))),
         [false, false, false, true]
     );
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8Path;
+use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
 
@@ -23,6 +24,8 @@ pub struct DeadWebhook {
     pub error: String,
     /// Whether it blocks the controllers' Leases, and not only new pods.
     pub blocks_leases: bool,
+    /// Whether it is behind a Service that has no ready endpoint.
+    pub lacks_endpoint: bool,
 }
 
 #[derive(Deserialize)]
@@ -33,8 +36,10 @@ struct Configuration {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Webhook {
     name: String,
+    client_config: WebhookClientConfig,
 }
 
 /// The webhook's name and the last cause in `failed calling webhook "NAME": failed to call webhook: Post "URL": CAUSE`.
@@ -75,13 +80,20 @@ impl Kubernetes {
             for Configuration { metadata, webhooks } in
                 client.list_all(&path, "list webhooks").await?
             {
-                if let Some(index) = webhooks.iter().position(|it| it.name == name) {
+                if let Some((index, webhook)) =
+                    webhooks.iter().enumerate().find(|(_, it)| it.name == name)
+                {
+                    let lacks_endpoint = match &webhook.client_config.service {
+                        Some(it) => !client.has_endpoint(&it.namespace, &it.name).await?,
+                        None => false,
+                    };
                     return Ok(Some(DeadWebhook {
                         name: name.to_owned(),
                         configuration: format!("{kind}/{}", metadata.name.unwrap_or_default()),
                         index,
                         error: error.to_owned(),
                         blocks_leases: rejection.purpose == writes[0].purpose,
+                        lacks_endpoint,
                     }));
                 }
             }

@@ -42,10 +42,7 @@ pub(super) fn dead_webhook(facts: &Facts<'_>) -> Option<Found> {
     );
     Some(Found {
         // Without a controller manager, its Service never gets an endpoint.
-        lasts: webhook.blocks_leases
-            && ["no endpoints available", "not found"]
-                .iter()
-                .any(|it| why.contains(it)),
+        lasts: webhook.blocks_leases && webhook.lacks_endpoint,
         ..Found::new(
             format!("the webhook {name} is down and fails closed, so {blocked} ({why})"),
             remedy,
