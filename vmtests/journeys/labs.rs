@@ -131,7 +131,7 @@ pub fn recovery() -> Vec<Journey> {
             Long(recovery::a_full_etcd_gets_a_larger_quota, FullEtcd),
             Ci(keys::old_tokens_outlive_a_key_rotation, TokenKey),
         },
-        journey! { "causes", 12 minutes, Sequential,
+        journey! { "causes", 20 minutes, Sequential,
             Fixture(basics::the_default_cluster_comes_up),
             Long(causes::small_accidents_are_named, Causes),
             Long(causes::the_wait_for_a_hanging_node_is_explained_and_ends),

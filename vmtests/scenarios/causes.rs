@@ -6,9 +6,9 @@ use crate::harness::regent::RECOVERED;
 /// How long `status` may take on a broken cluster.
 const PROMPTLY: Duration = Duration::from_secs(15);
 
-/// Stops a node's etcd until kubelet is started again.
-const STOP_ETCD: &str =
-    "systemctl stop kubelet; pkill -KILL -x etcd; while pgrep -x etcd; do sleep 0.1; done";
+/// Stops a node's etcd until kubelet is started again. The API server ends too, as in a power cut: kubelet would wait
+/// minutes for its answers before it started a static pod.
+const STOP_ETCD: &str = "systemctl stop kubelet; pkill -KILL -x 'etcd|kube-apiserver'; while pgrep -x etcd; do sleep 0.1; done";
 
 /// Waits until the first finding of `status` has these phrases. Returns its line.
 pub fn finding(lab: &Lab, phrases: &[&str]) -> Result<String> {
@@ -92,7 +92,12 @@ webhooks:
 ",
     )?;
     lab.run("stop")?;
+    let began = std::time::Instant::now();
     let refusal = lab.refuses("start", FAILED, &["the webhook policy.example.org is down"])?;
+    expect(
+        began.elapsed() < Duration::from_secs(180),
+        "an end before the wait's own limit",
+    )?;
     lacks(&refusal, "regent replace")?;
     paste(
         lab,
@@ -144,6 +149,7 @@ pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
     )?;
     let look = line.split('`').nth(1).ok_or("no command")?;
     contains(lab.shell(look)?, FILE)?;
+    lab.ssh("m3", "touch /root/kept")?;
     let printed = lab.refuses(
         "replace m3 --verbose",
         FAILED,
@@ -153,6 +159,7 @@ pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
         ],
     )?;
     expect(printed.matches("m2: start").count() < 3, &printed)?;
+    lab.ssh("m3", "test -e /root/kept")?;
     paste(lab, &line)
 }
 
