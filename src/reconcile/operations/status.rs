@@ -177,16 +177,21 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
 /// Whether a check may have failed only because an answer was late, as on a busy host. A cause with evidence explains
 /// every failure but that of the other members of etcd.
 fn may_be_slow(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> bool {
-    let is_certain = |it: &Diagnosis| it.is_cause() && it.rule != diagnosis::NODE_SILENT;
-    !observed.healthy() && !diagnoses.iter().any(is_certain) || etcd_may_be_slow(plan, observed)
+    let is_certain = |it: &&Diagnosis| it.is_cause() && it.rule != diagnosis::NODE_SILENT;
+    let certain = Vec::from_iter(diagnoses.iter().filter(is_certain));
+    let explained = Vec::from_iter(certain.iter().flat_map(|it| &it.nodes));
+    !observed.healthy() && certain.is_empty() || etcd_may_be_slow(plan, observed, &explained)
 }
 
 /// True if etcd may only have been too slow for the short timeout: a majority answers, but there was no quorum in time
-/// or a reachable node's member did not answer. On a busy host, a healthy member can take that long.
-fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
+/// or a reachable node's member did not answer. On a busy host, a healthy member can take that long. The
+/// `explained` nodes have a known cause.
+fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState, explained: &[&NodeName]) -> bool {
     let etcd = &observed.etcd;
     let silent = |node: &NodePlan| {
-        let member = etcd.member(node);
+        let member = etcd
+            .member(node)
+            .filter(|_| !explained.contains(&&node.name));
         observed.guest(&node.name).is_some() && member.is_some_and(|member| !etcd.answers(member))
     };
     let missing = !etcd.quorum || plan.etcd_nodes().any(silent);
@@ -387,13 +392,23 @@ mod tests {
                     observed.nodes.remove(&name);
                 }
             }
-            etcd_may_be_slow(&plan, &observed)
+            etcd_may_be_slow(&plan, &observed, &[])
         };
         assert!(!late(&[], false, true));
         assert!(late(&[], false, false));
         assert!(late(&["m2"], false, true));
         assert!(!late(&["m2"], true, true));
         assert!(!late(&["m2", "m3"], false, false));
+    }
+
+    #[test]
+    fn a_member_with_a_known_cause_is_not_observed_again() {
+        let plan = planned(|_| {});
+        let mut observed = after_up(&plan);
+        let [m1, m2]: [NodeName; 2] = ["m1", "m2"].map(|it| it.parse().unwrap());
+        observed.etcd.statuses.remove(&m2);
+        assert!(etcd_may_be_slow(&plan, &observed, &[&m1]));
+        assert!(!etcd_may_be_slow(&plan, &observed, &[&m2]));
     }
 
     /// A Node that joined by hand keeps CoreDNS and kube-proxy at the old version.
