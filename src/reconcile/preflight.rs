@@ -7,6 +7,7 @@ mod admission;
 mod data;
 mod drains;
 mod flag_files;
+mod members;
 mod network;
 mod node_addresses;
 mod peers;
@@ -191,10 +192,11 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
             None => Ok(Report::default()),
         }
     };
-    let (workloads, files, tools, servers, peers, network) = futures::join!(
+    let (workloads, files, tools, members, servers, peers, network) = futures::join!(
         workloads,
         flag_files::check(site, api.as_ref(), &scope),
         tools::check(site, &scope),
+        Box::pin(members::check(site, &scope, &domains)),
         Box::pin(servers::check(site, &scope, &known)),
         Box::pin(peers::check(site, api.as_ref(), &scope)),
         Box::pin(network::check(site, api.as_ref(), &scope, &known)),
@@ -210,6 +212,7 @@ pub(super) async fn check(site: &Site, request: &Request<'_>) -> Result<Report, 
         addresses,
         files,
         tools,
+        members,
         servers,
         peers.obstacles,
         network.obstacles,

@@ -16,7 +16,7 @@ use crate::observe::state::ObservedState;
 use crate::operations::after_failure::clean_up_on_error;
 use crate::operations::{adopted, upgrade};
 use crate::preflight::{self, Request};
-use crate::{Action, Inside, Preview, ReconcileError, Refusal, confirm_traffic};
+use crate::{Action, Preview, ReconcileError, Refusal, confirm_traffic};
 
 /// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
 struct DuringRemoval<'a>(Reconciler<'a>);
@@ -53,7 +53,6 @@ pub async fn replace(
     check_replaceable(site, image, nodes)?;
     refuse(active_faults(site, std::slice::from_ref(node)))?;
     refuse_unrecorded_nodes(site).await?;
-    Box::pin(await_other_members(site, image, node)).await?;
     Box::pin(preflight::require(site, &request(site, node))).await?;
     let mut step = site.clone();
     let images = upgrade::images_of_addons(site, API_RETRY_TIMEOUT).await?;
@@ -92,26 +91,6 @@ pub(super) fn active_faults(site: &Site, nodes: &[NodeName]) -> Vec<Refusal> {
         )
     };
     on_others.map(refusal).collect()
-}
-
-/// Waits for the other members' nodes that run and do not answer. Until they do, a member's successor cannot join.
-async fn await_other_members(
-    site: &Site,
-    image: &NodeImage,
-    node: &NodeName,
-) -> Result<(), ReconcileError> {
-    if !planned(site, node)?.has_member() {
-        return Ok(());
-    }
-    let run = Reconciler::new(site, image);
-    let observed = run.observe().await?;
-    for other in site.plan.nodes.iter().filter(|it| it.has_member()) {
-        let name = &other.name;
-        if name != node && matches!(observed.nodes.get(name), Some(Inside::Silent(_))) {
-            run.act(&Action::Start(name.clone())).await?;
-        }
-    }
-    Ok(())
 }
 
 fn request<'a>(site: &'a Site, node: &NodeName) -> Request<'a> {
