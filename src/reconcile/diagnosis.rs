@@ -86,6 +86,13 @@ impl Diagnosis {
         self.is_cause()
             && match check {
                 CheckKind::Certificates | CheckKind::Versions => false,
+                _ if self.rule == rules::POD_FAILING => matches!(
+                    check,
+                    CheckKind::Dns
+                        | CheckKind::KubeProxy
+                        | CheckKind::PodNetwork
+                        | CheckKind::Services
+                ),
                 CheckKind::ApiServers => !is_on_workers,
                 other => !(is_on_workers && CheckKind::CONTROL_PLANE.contains(&other)),
             }

@@ -15,8 +15,11 @@ pub fn finding(lab: &Lab, phrases: &[&str]) -> Result<String> {
     let (line, took) = eventually_within(RECOVERED, || {
         let began = std::time::Instant::now();
         let status = lab.status_with("")?;
-        let line = status
+        // A lab shares its host's disk, which may be low.
+        let mut lines = status
             .lines()
+            .filter(|line| !line.contains("% free;") || line.starts_with("cause "));
+        let line = lines
             .find(|line| line.starts_with("cause ") || line.starts_with("warning "))
             .ok_or(status.clone())?;
         contains_all(line, phrases).map(|()| (line.to_owned(), began.elapsed()))
@@ -52,7 +55,7 @@ pub fn a_full_disk_is_announced_and_named(lab: &Lab) -> Result {
     lab.is_healthy()?;
     contains(
         lab.run("status")?,
-        "warning  m2: etcd's disk (/var/lib/etcd) is 84 % full",
+        "warning  m2: etcd's disk (/var/lib/etcd) has 15 % free",
     )?;
     lab.ssh("m2", &format!("{STOP_ETCD}; cat /dev/zero >/var/lib/etcd/rest || true; rm /var/lib/etcd/member/wal/*.tmp; cat /dev/zero >>/var/lib/etcd/rest || true; systemctl start kubelet"))?;
     let line = finding(lab, &["cause ", "m2: etcd's disk (/var/lib/etcd) is full"])?;
@@ -119,6 +122,11 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
             "systemctl stop kubelet containerd; pkill -KILL -x kube-proxy",
             "cause    w1: containerd has been stopped",
         ),
+        (
+            "w1",
+            "rm /etc/cni/net.d/*.conflist",
+            "w1: changed or deleted since regent wrote it: /etc/cni/net.d/",
+        ),
         // No check fails unless a pod of the cluster's own runs there.
         (
             "w2",
@@ -131,6 +139,24 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
         lacks(lab.run("status")?, phrase)?;
     }
     Ok(())
+}
+
+pub fn a_crashing_coredns_leads_to_its_error(lab: &Lab) -> Result {
+    const COREDNS: &str = "kubectl --namespace kube-system";
+    let replace = |old, new| {
+        lab.shell(&format!("regent {COREDNS} get configmap coredns --output yaml | sed 's/{old}/{new}/' | regent {COREDNS} replace --filename -"))?;
+        lab.run(&format!(
+            "{COREDNS} delete pods --selector k8s-app=kube-dns --wait=false"
+        ))
+    };
+    replace("loadbalance", "loadbalanse")?;
+    let line = finding(lab, &["cause ", "kube-system/coredns-", "CrashLoopBackOff"])?;
+    contains(
+        lab.shell(command(&line)?)?,
+        "Unknown directive 'loadbalanse'",
+    )?;
+    replace("loadbalanse", "loadbalance")?;
+    lab.is_healthy()
 }
 
 /// Reading a named pipe hangs like reading from a dead mount.
@@ -150,8 +176,15 @@ pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
     let look = line.split('`').nth(1).ok_or("no command")?;
     contains(lab.shell(look)?, FILE)?;
     lab.ssh("m3", "touch /root/kept")?;
+    for line in ["replace m3 --dry-run", "replace m3"] {
+        lab.refuses(
+            line,
+            FAILED,
+            &["m2: regent cannot read its state, so a new m3 could not join"],
+        )?;
+    }
     let printed = lab.refuses(
-        "replace m3 --verbose",
+        "up --verbose",
         FAILED,
         &[
             "m2 runs, but its observation fails",

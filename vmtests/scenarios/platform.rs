@@ -214,3 +214,23 @@ pub fn a_node_reboots(lab: &Lab) -> Result {
     expect(reboot.stdout.is_empty(), printed(&reboot))?;
     eventually_within(RECOVERED, || expect(started()? != before, "a new boot"))
 }
+
+/// `regent reboot` of one node of each role, in a lab.
+pub fn a_patch_day_is_rehearsed(lab: &Lab) -> Result {
+    const NODES: [&str; 3] = ["lb1", "m2", "w1"];
+    let started = |node| lab.ssh(node, "cut -d ' ' -f 22 /proc/1/stat");
+    let before = NODES.map(started);
+    lab.run(&format!(
+        "reboot {} --run 'echo done >/root/patched'",
+        NODES.join(" ")
+    ))?;
+    for (node, before) in NODES.into_iter().zip(before) {
+        expect(
+            started(node)? != before?,
+            format_args!("a new boot of {node}"),
+        )?;
+        contains(lab.ssh(node, "cat /root/patched")?, "done")?;
+    }
+    equal(lab.get("nodes", "..unschedulable")?, "")?;
+    lab.is_unchanged()
+}

@@ -21,6 +21,8 @@ pub struct NodeStatus {
     pub since: Option<String>,
     /// kubelet's reason, where it is not ready.
     pub reason: Option<String>,
+    /// The message of its condition `Ready`.
+    pub message: Option<String>,
     /// Whether it is not ready because it has no CNI plugin.
     pub without_network: bool,
     /// `InternalIP`.
@@ -88,6 +90,7 @@ impl NodeStatus {
             reason: ready
                 .filter(|condition| condition.status != "True")
                 .and_then(|condition| condition.reason.clone()),
+            message: ready.and_then(|condition| condition.message.clone()),
             without_network: ready
                 .and_then(|condition| condition.message.as_ref())
                 .is_some_and(|message| message.contains("NetworkPluginNotReady")),
@@ -166,7 +169,7 @@ impl Rollout {
 }
 
 /// A pod of a deployment or daemon.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodStatus {
     /// Its name.
     pub name: String,
@@ -180,11 +183,25 @@ pub struct PodStatus {
     pub terminating: bool,
     /// Its containers as its kubelet last reported them, by the runtime's identifiers; none while one does not run.
     pub containers: Vec<String>,
+    /// Why it is not scheduled, or why a container does not start, as `Reason: message`.
+    pub obstacle: Option<String>,
+}
+
+fn obstacle(pod: &Pod) -> Option<String> {
+    let status = pod.status.as_ref()?;
+    let mut conditions = status.conditions.iter().flatten();
+    let unscheduled = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False");
+    let containers = status.container_statuses.iter().flatten();
+    let waiting = containers.filter_map(|it| it.state.as_ref()?.waiting.as_ref());
+    // A container that is merely being created has no message.
+    let mut all = (unscheduled.map(|it| (&it.reason, &it.message)).into_iter())
+        .chain(waiting.map(|it| (&it.reason, &it.message)));
+    all.find_map(|(reason, message)| Some(format!("{}: {}", reason.as_ref()?, message.as_ref()?)))
 }
 
 impl PodStatus {
     pub(super) fn of(pod: Pod) -> Self {
-        let ready = is_ready(&pod);
+        let (ready, obstacle) = (is_ready(&pod), obstacle(&pod));
         let status = pod.status.unwrap_or_default();
         let containers = status.container_statuses.unwrap_or_default();
         let running = |container: &ContainerStatus| {
@@ -201,6 +218,7 @@ impl PodStatus {
             ready,
             terminating: pod.metadata.deletion_timestamp.is_some(),
             containers: containers.unwrap_or_default(),
+            obstacle,
         }
     }
 }

@@ -51,6 +51,8 @@ pub(super) struct NodeEvidence {
     pub(super) units: Vec<StoppedUnit>,
     /// The static pods that have a manifest, in the same order.
     pub(super) components: Vec<Component>,
+    /// Kubelet's last error about its Node or its Lease.
+    pub(super) report_error: Option<String>,
     /// The mean time for which etcd has waited for its disk since its start.
     pub(super) fsync_seconds: Option<f64>,
     /// The mount point of the backups' directory, if that exists.
@@ -64,10 +66,20 @@ pub(super) struct NodeEvidence {
 pub(super) struct Disk {
     pub(super) directory: String,
     pub(super) is_read_only: bool,
-    pub(super) used_bytes: u64,
+    pub(super) size_bytes: u64,
     pub(super) free_bytes: u64,
     /// `None` if it has no fixed number.
     pub(super) free_inodes: Option<u64>,
+}
+
+impl Disk {
+    /// As kubelet counts it. `df` leaves reserved blocks out of the size.
+    pub(super) fn percent_free(&self) -> u64 {
+        self.free_bytes
+            .saturating_mul(100)
+            .checked_div(self.size_bytes)
+            .unwrap_or(100)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -239,6 +251,7 @@ pub(super) fn parse(text: &str, asked: Timestamp) -> NodeEvidence {
         memory: all("memory").find_map(memory),
         units: all("unit").filter_map(unit).collect(),
         components,
+        report_error: all("report-error").find_map(quote_log),
         fsync_seconds: number("fsync-sum")
             .zip(fsyncs)
             .map(|(sum, count)| sum / count),
@@ -253,9 +266,9 @@ fn plain_path(path: &str) -> Option<String> {
     (path.starts_with('/') && path.chars().all(is_plain)).then(|| path.to_owned())
 }
 
-/// `ro|rw USED FREE INODES FREE-INODES DIRECTORY`
+/// `ro|rw SIZE FREE INODES FREE-INODES DIRECTORY`
 fn disk(line: &str) -> Option<Disk> {
-    let [mode, used, free, inodes, free_inodes, directory] =
+    let [mode, size, free, inodes, free_inodes, directory] =
         *Vec::from_iter(line.split_whitespace())
     else {
         return None;
@@ -263,7 +276,7 @@ fn disk(line: &str) -> Option<Disk> {
     Some(Disk {
         directory: plain_path(directory)?,
         is_read_only: mode == "ro",
-        used_bytes: used.parse().ok()?,
+        size_bytes: size.parse().ok()?,
         free_bytes: free.parse().ok()?,
         free_inodes: free_inodes.parse().ok().filter(|_| inodes != "0"),
     })

@@ -11,7 +11,7 @@ sed 's/^/forwarding=/' /proc/sys/net/ipv4/ip_forward
 for directory in "$REGENT_ETCD_DATA" /var/lib/containerd /var/lib/kubelet /var/log; do
 	[ -d "$directory" ] || continue
 	options=$(findmnt --noheadings --output OPTIONS --target "$directory" | tail -n 1)
-	echo "disk=${options%%,*} $(df --block-size=1 --output=used,avail,itotal,iavail "$directory" | tail -n 1) $directory"
+	echo "disk=${options%%,*} $(df --block-size=1 --output=size,avail,itotal,iavail "$directory" | tail -n 1) $directory"
 done
 
 # Prints the last error of a unit's own process, and not that of systemd.
@@ -24,6 +24,7 @@ for unit; do
 	state=$(systemctl show --property LoadState,ActiveState --value "$unit" | tr '\n' ' ')
 	case $state in 'loaded active '* | not-found*) ;; *) echo "unit=$unit ${state#* }$(last_error "$unit" .)" ;; esac
 done
+echo "report-error=$(last_error kubelet '(update|ensure) lease|node status|register node')"
 
 root=$(sed -n "s/^root *= *[\"']\(.*\)[\"'].*/\1/p" /etc/containerd/config.toml 2>/dev/null)
 for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do

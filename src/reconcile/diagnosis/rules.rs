@@ -1,8 +1,14 @@
 //! The table of rules. A rule that stands higher may be the reason for what a lower one would find.
 
+mod backups;
 mod cluster;
 mod node;
+mod programs;
+mod resources;
 
+use std::collections::HashMap;
+
+use regent_clients::kubernetes::NodeStatus;
 use regent_model::plan::Plan;
 
 use self::node::NodeFacts;
@@ -12,12 +18,14 @@ use crate::ObservedState;
 
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
 pub(crate) const NODE_SILENT: &str = "node-silent";
+pub(super) const POD_FAILING: &str = "pod-failing";
 
 /// A rule's input.
 struct Facts<'a> {
     plan: &'a Plan,
     observed: &'a ObservedState,
     evidence: &'a Evidence,
+    api_nodes: HashMap<&'a str, &'a NodeStatus>,
 }
 
 /// A rule's output.
@@ -57,36 +65,44 @@ use Test::{OfCluster, OfNode};
 const RULES: &[(&str, Severity, Test)] = &[
     ("fault", Cause, OfNode(node::fault)),
     ("node-down", Cause, OfNode(node::down)),
-    ("disk-read-only", Cause, OfNode(node::read_only_disk)),
-    ("disk-full", Cause, OfNode(node::full_disk)),
-    (OUT_OF_MEMORY, Cause, OfNode(node::out_of_memory)),
-    ("clock", Cause, OfNode(node::wrong_clock)),
+    ("disk-read-only", Cause, OfNode(resources::read_only_disk)),
+    ("disk-full", Cause, OfNode(resources::full_disk)),
+    (OUT_OF_MEMORY, Cause, OfNode(resources::out_of_memory)),
+    ("clock", Cause, OfNode(resources::wrong_clock)),
     (
         "certificates-expired",
         Cause,
         OfNode(node::expired_certificates),
     ),
-    ("service-down", Cause, OfNode(node::stopped_unit)),
-    ("component-paused", Cause, OfNode(node::paused_component)),
-    ("component-missing", Cause, OfNode(node::missing_manifest)),
-    ("component-down", Cause, OfNode(node::failed_component)),
+    ("service-down", Cause, OfNode(programs::stopped_unit)),
+    (
+        "component-paused",
+        Cause,
+        OfNode(programs::paused_component),
+    ),
+    (
+        "component-missing",
+        Cause,
+        OfNode(programs::missing_manifest),
+    ),
+    ("component-down", Cause, OfNode(programs::failed_component)),
     ("etcd-cut-off", Cause, OfNode(node::cut_off_member)),
     ("forwarding-off", Cause, OfNode(node::no_forwarding)),
     (NODE_SILENT, Cause, OfNode(node::silent)),
     ("etcd-full", Cause, OfCluster(cluster::full_etcd)),
     ("webhook", Cause, OfCluster(cluster::dead_webhook)),
-    ("disk-low", Warning, OfNode(node::low_disk)),
-    ("memory-low", Warning, OfNode(node::low_memory)),
+    ("node-pressure", Cause, OfNode(resources::pressure)),
+    ("node-not-ready", Cause, OfNode(programs::unready_kubelet)),
+    (POD_FAILING, Cause, OfCluster(cluster::failing_pod)),
+    ("file-changed", Warning, OfNode(node::changed_files)),
+    ("disk-low", Warning, OfNode(resources::low_disk)),
+    ("memory-low", Warning, OfNode(resources::low_memory)),
     ("etcd-quota", Warning, OfCluster(cluster::near_quota)),
-    ("etcd-slow", Warning, OfNode(node::slow_member)),
-    ("backups-stopped", Warning, OfNode(node::stopped_backups)),
-    (
-        "backups-unmounted",
-        Warning,
-        OfNode(node::unmounted_backups),
-    ),
-    ("backups-old", Warning, OfCluster(cluster::old_backups)),
-    ("backups-none", Warning, OfCluster(cluster::no_backups)),
+    ("etcd-slow", Warning, OfNode(resources::slow_member)),
+    ("backups-stopped", Warning, OfNode(backups::stopped)),
+    ("backups-unmounted", Warning, OfNode(backups::unmounted)),
+    ("backups-old", Warning, OfCluster(backups::old)),
+    ("backups-none", Warning, OfCluster(backups::none)),
 ];
 
 #[cfg(test)]
@@ -100,6 +116,7 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
         plan,
         observed,
         evidence,
+        api_nodes: observed.api_nodes(),
     };
     let mut unexplained = Vec::from_iter(plan.nodes.iter().map(|node| NodeFacts::of(&facts, node)));
     let mut all: Vec<Diagnosis> = Vec::new();

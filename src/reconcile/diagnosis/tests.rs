@@ -2,13 +2,13 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use proptest::prelude::*;
-use regent_clients::kubernetes::DeadWebhook;
+use regent_clients::kubernetes::{DeadWebhook, NodeStatus, PodStatus};
 use regent_infra::lab::ActiveFault;
 use regent_infra::provider::DomainState;
 use regent_model::fixture::planned;
 
 use super::*;
-use crate::fixture::{assert_contains, guest};
+use crate::fixture::{api, assert_contains, guest};
 use crate::planner::after_up;
 use crate::{Api, Inside};
 
@@ -17,7 +17,7 @@ const NOW: i64 = 1_800_000_000;
 /// What a healthy master prints. A case's lines come first, and so take precedence.
 const HEALTHY: &str = "now=1800000000
 forwarding=1
-disk=rw 1000000000 9000000000 1000000 900000 /var/lib/etcd
+disk=rw 10000000000 9000000000 1000000 900000 /var/lib/etcd
 process=etcd S
 process=kube-apiserver S
 memory=1200 2048
@@ -85,6 +85,33 @@ impl Case {
         self.observed.etcd.statuses.get_mut(&name(node)).unwrap()
     }
 
+    fn node(&mut self, node: &str) -> &mut NodeStatus {
+        let mut nodes = api(&mut self.observed).nodes.iter_mut();
+        nodes.find(|it| it.name == node).unwrap()
+    }
+
+    fn is_unready(self, reason: &str, message: &str) -> Self {
+        self.with(|it| {
+            let node = it.node("m2");
+            (node.ready, node.reason, node.message) =
+                (false, Some(reason.into()), Some(message.into()));
+        })
+    }
+
+    fn has_pod(self, obstacle: &str) -> Self {
+        self.with(|it| {
+            let (name, obstacle) = ("coredns-1".into(), Some(obstacle.into()));
+            api(&mut it.observed).dns_pods.push(PodStatus {
+                name,
+                obstacle,
+                ..PodStatus::default()
+            });
+            it.observed
+                .checks
+                .push(CheckKind::Dns.result(Some("coredns 0 of 1".into())));
+        })
+    }
+
     fn while_healthy(&self) -> Vec<Diagnosis> {
         apply(&self.plan, &self.observed, &self.evidence)
     }
@@ -129,9 +156,9 @@ fn each_rule_names_its_cause_and_nothing_else() {
     let cases = [
         new().with(off).with(|it| it.evidence.faults.push(fault)),
         new().with(off),
-        new().prints("m2", "disk=ro 1 9000000000 0 0 /var/lib/etcd"),
+        new().prints("m2", "disk=ro 9000000000 9000000000 0 0 /var/lib/etcd"),
         new().prints("m2", "disk=rw 300000000 0 0 0 /var/lib/etcd\nprocess=etcd none"),
-        new().prints("m2", "disk=rw 1 9000000000 5000 0 /var/log"),
+        new().prints("m2", "disk=rw 9000000000 9000000000 5000 0 /var/log"),
         new().exits("m1", "etcd", "OOMKilled", "").exits("m2", "etcd", "OOMKilled", ""),
         new().prints("m2", "now=1800003600"),
         new().with(|it| {
@@ -154,7 +181,14 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with(silent).prints("w1", ""),
         new().with(|it| it.member("m2").errors.push("memberID:1 alarm:NOSPACE".into())),
         new().with(|it| it.evidence.webhook = webhook(true)),
-        new().prints("m2", "disk=rw 8500000000 1500000000 0 0 /var/lib/containerd"),
+        new().prints("m2", "disk=rw 252000000000 36000000000 0 0 /var/lib/containerd").with(|it| it.node("m2").conditions.push("DiskPressure".into())),
+        new().with(|it| it.node("m2").conditions.push("MemoryPressure".into())),
+        new().is_unready("KubeletNotReady", "PLEG is not healthy"),
+        new().is_unready("NodeStatusUnknown", "Kubelet stopped posting node status.").prints("m2", r#"report-error=E0105 03:00:31.38 18 controller.go:251] "Failed to update lease" err="Unauthorized""#),
+        new().has_pod("CrashLoopBackOff: back-off 3s restarting failed container=coredns"),
+        new().has_pod("Unschedulable: 0/5 nodes are available"),
+        new().with(|it| drop(guest(&mut it.observed, "lb1").files.insert("/etc/haproxy/haproxy.cfg".into(), String::new()))),
+        new().prints("m2", "disk=rw 10000000000 1500000000 0 0 /var/lib/containerd"),
         new().prints("m2", "memory=150 2048"),
         new().with(|it| it.member("m2").size = 1966 << 20),
         new().prints("m2", "fsync-sum=40"),

@@ -205,12 +205,23 @@ impl NodeObservation {
 
     /// Whether the node has its planned files, unchanged since `up` wrote them.
     pub(crate) fn has_files_of(&self, node: &NodePlan) -> bool {
-        let as_planned = |file: &PlannedFile| {
-            let now = self.files.get(&file.path);
-            now.is_none_or(|now| *now == Sha256::of(file.content.as_bytes()).to_string())
-        };
+        self.was_configured_as(node) && self.changed_files(node).next().is_none()
+    }
+
+    /// Whether `up` has written the files of this plan.
+    pub(crate) fn was_configured_as(&self, node: &NodePlan) -> bool {
         self.configured.as_deref() == Some(&*fingerprint::of_node(node))
-            && node.files.iter().all(as_planned)
+    }
+
+    /// The planned files that have other content, or are missing.
+    pub(crate) fn changed_files<'a>(
+        &self,
+        node: &'a NodePlan,
+    ) -> impl Iterator<Item = &'a PlannedFile> {
+        node.files.iter().filter(|file| {
+            let now = self.files.get(&file.path);
+            now.is_some_and(|now| *now != Sha256::of(file.content.as_bytes()).to_string())
+        })
     }
 
     /// Marks the node as having its planned files.

@@ -25,6 +25,7 @@ fn pod(name: &str, node: &str) -> PodStatus {
         ready: true,
         terminating: false,
         containers: Vec::new(),
+        obstacle: None,
     }
 }
 

@@ -1,15 +1,12 @@
 //! The rules for the cluster as a whole.
 
-use regent_model::config::Connect;
 use regent_model::event::mebibytes;
 
 use super::{Facts, Found};
+use crate::CheckKind;
 use crate::diagnosis::evidence::quote;
 use crate::operations::etcd_quota::MAKE_ROOM;
-use crate::operations::status::{backups, summary};
-
-/// The time that a backup may take, in seconds.
-const BACKUP_TIME: u64 = 600;
+use crate::operations::status::summary;
 
 pub(super) fn full_etcd(facts: &Facts<'_>) -> Option<Found> {
     let remedy = match facts.plan.existing_etcd {
@@ -61,22 +58,35 @@ pub(super) fn near_quota(facts: &Facts<'_>) -> Option<Found> {
     (percent >= 80 && !facts.observed.etcd.is_full()).then(|| Found::new(problem, MAKE_ROOM))
 }
 
-pub(super) fn old_backups(facts: &Facts<'_>) -> Option<Found> {
-    let backups = backups(facts.plan.backup.as_ref()?, facts.observed);
-    let made = backups.made?;
-    let age = u64::try_from(facts.evidence.at.duration_since(made).as_secs()).ok()?;
-    let problem = format!(
-        "the newest backup is of {}, so at least two are missing",
-        made.strftime("%F %T UTC")
-    );
-    (age > 2 * backups.interval_seconds + BACKUP_TIME)
-        .then(|| Found::new(problem, "run `regent backup`"))
-}
-
-pub(super) fn no_backups(Facts { plan, .. }: &Facts<'_>) -> Option<Found> {
-    // The owner of an adopted cluster or of an existing etcd may have their own.
-    let is_own = plan.existing_etcd.is_none() && plan.adopted().next().is_none();
-    let remedy = "set `backup.recipient` in cluster.yaml, and run `regent up`";
-    (plan.connect == Connect::Machines && is_own && plan.backup.is_none())
-        .then(|| Found::new("nothing backs up etcd", remedy))
+/// kube-proxy comes first, because CoreDNS needs it.
+pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
+    let api = facts.observed.api.observation()?;
+    let fails = |kind| {
+        facts
+            .observed
+            .checks
+            .iter()
+            .any(|it| it.kind == kind && !it.ok())
+    };
+    let of_checks = [
+        (CheckKind::KubeProxy, &api.proxy_pods),
+        (CheckKind::Dns, &api.dns_pods),
+    ];
+    let mut pods = of_checks
+        .into_iter()
+        .filter(|(kind, _)| fails(*kind))
+        .flat_map(|(_, pods)| pods);
+    let (pod, obstacle) = pods.find_map(|pod| Some((pod, pod.obstacle.as_ref()?)))?;
+    let name = quote(&pod.name)?;
+    let look = match obstacle.starts_with("CrashLoopBackOff") {
+        true => "logs",
+        false => "describe pod",
+    };
+    Some(Found::new(
+        format!(
+            "the pod kube-system/{name} cannot run ({})",
+            quote(obstacle)?
+        ),
+        format!("read `regent kubectl --namespace kube-system {look} {name}`"),
+    ))
 }

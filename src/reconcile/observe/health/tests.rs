@@ -42,6 +42,7 @@ fn healthy() -> (Plan, ObservedState) {
         ready: true,
         terminating: false,
         containers: vec![format!("{name}1")],
+        obstacle: None,
     };
     let api = api(&mut observed);
     api.dns = Some(rolled_out(4));

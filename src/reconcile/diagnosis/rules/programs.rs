@@ -1,0 +1,172 @@
+//! The rules for a node's services and static pods.
+
+use regent_model::plan::NodeRole;
+
+use super::Found;
+use super::node::{NodeFacts, recent_exit};
+use crate::diagnosis::evidence::{Component, Exit, Process, quote};
+use crate::diagnosis::messages::{Repair, recognise};
+
+/// No longer than the pause between two diagnoses of a wait, so that only one of them counts an exit.
+const FRESH_SECONDS: i64 = 10;
+
+impl NodeFacts<'_> {
+    /// The finding for a program that exits with a known message.
+    fn known_error(&self, program: &str, message: &str) -> Option<Found> {
+        let (meaning, repair) = recognise(message)?;
+        let (name, problem) = (
+            self.name(),
+            format!("{program} cannot run, because {meaning} ({message})"),
+        );
+        let remedy = match repair {
+            Repair::Up => return Some(Found::new(problem, "run `regent up`")),
+            Repair::Run(command, effect) => format!("{} {effect}", self.ssh(command)),
+            Repair::Inspect(command, then) => format!("find it with {}, and {then}", self.ssh(command)),
+            Repair::Setting if self.is_replaceable() => format!(
+                "correct it in cluster.yaml and run `regent up`, or undo the edit on the node; `regent replace {name}` installs the node again"
+            ),
+            Repair::Setting => "correct it in cluster.yaml and run `regent up`, or undo the edit on the node".to_owned(),
+            Repair::Data if program != "etcd" => return None,
+            Repair::Data if self.is_replaceable() => format!("the other members have all data, and `regent replace {name}` copies it"),
+            Repair::Data => "`regent restore` checks every member's database, and says which one to continue from".to_owned(),
+        };
+        Some(Found::lasting(problem, remedy))
+    }
+}
+
+pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
+    let unit = it
+        .evidence?
+        .units
+        .first()
+        .filter(|_| it.node.role == NodeRole::LoadBalancer || it.has_joined())?;
+    let (node, name) = (it.name(), &unit.name);
+    Some(match (unit.has_failed, &unit.last_error) {
+        (false, _) => Found::new(format!("{name} has been stopped"), "run `regent up`"),
+        (true, error) => error
+            .as_ref()
+            .and_then(|error| it.known_error(name, error))
+            .unwrap_or_else(|| {
+                let error = error
+                    .as_ref()
+                    .map(|error| format!(" ({error})"))
+                    .unwrap_or_default();
+                Found::new(
+                    format!("{name} exits{error}"),
+                    format!("read `regent logs {node} --unit {name}`"),
+                )
+            }),
+    })
+}
+
+pub(super) fn paused_component(it: &NodeFacts<'_>) -> Option<Found> {
+    let name = &it
+        .components()
+        .find(|it| it.process == Process::Paused)?
+        .name;
+    let resume = it.ssh(&format!("pkill -CONT -x {name:.15}"));
+    Some(Found::new(
+        format!("{name} is paused by SIGSTOP"),
+        format!("run {resume}"),
+    ))
+}
+
+pub(super) fn missing_manifest(it: &NodeFacts<'_>) -> Option<Found> {
+    const CONTROL_PLANE: [&str; 3] = [
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+    ];
+    let files = &it.guest.filter(|_| it.has_joined())?.kubeadm.files;
+    let own = CONTROL_PLANE
+        .into_iter()
+        .filter(|_| it.node.role == NodeRole::ControlPlane);
+    let mut wanted = it
+        .node
+        .has_member()
+        .then_some("etcd")
+        .into_iter()
+        .chain(own);
+    let name = wanted.find(|name| !files.contains(&format!("manifests/{name}.yaml")))?;
+    let remedy = match it.node.kind().is_installed_by_regent() {
+        true => "run `regent up`",
+        false => "put it back; regent does not generate an adopted node's manifests",
+    };
+    Some(Found::new(
+        format!("/etc/kubernetes/manifests/{name}.yaml is missing"),
+        remedy,
+    ))
+}
+
+pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
+    let observed = it.all.observed;
+    let is_api_ready = observed.api.observation().is_some_and(|api| api.ready)
+        && it.all.evidence.webhook.is_none();
+    let explain = |component: &Component| {
+        let (name, exit) = (&component.name, recent_exit(component));
+        let Process::Absent(kubelet) = &component.process else {
+            return None;
+        };
+        let messages = [exit.and_then(|it| it.message.as_ref()), kubelet.as_ref()];
+        if let Some(known) = messages
+            .into_iter()
+            .flatten()
+            .find_map(|message| it.known_error(name, message))
+        {
+            // An older cause may have been repaired, while kubelet waits before its next try.
+            let lasts = known.lasts && exit.is_none_or(|it| it.seconds_ago < FRESH_SECONDS);
+            return Some(Found { lasts, ..known });
+        }
+        // These exit whenever what they need is down.
+        let is_own_fault = match name.as_str() {
+            "etcd" => true,
+            "kube-apiserver" => observed.etcd.quorum,
+            _ => is_api_ready && !observed.etcd.is_full(),
+        };
+        let said = |message: &Option<String>| {
+            message
+                .as_ref()
+                .map(|it| format!(" ({it})"))
+                .unwrap_or_default()
+        };
+        is_own_fault.then(|| match exit {
+            Some(Exit {
+                code, message, log, ..
+            }) => Found::new(
+                format!("{name} has exited with status {code}{}", said(message)),
+                format!("read {}", it.ssh(&format!("tail -n 50 {log}"))),
+            ),
+            None => Found::new(
+                format!("kubelet has not started {name}{}", said(kubelet)),
+                format!("read `regent logs {} --unit kubelet`", it.name()),
+            ),
+        })
+    };
+    it.components().find_map(explain)
+}
+
+/// A missing CNI plugin is left to the health check, which names it.
+pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
+    let node = it
+        .in_api()
+        .filter(|node| !node.ready && !node.without_network)?;
+    // No kubelet can report then.
+    if it.all.evidence.webhook.is_some() || it.all.observed.etcd.is_full() {
+        return None;
+    }
+    let evidence = it.evidence?;
+    let problem = match node.reason.as_deref()? {
+        "KubeletNotReady" => format!(
+            "kubelet reports that the node is not ready ({})",
+            quote(node.message.as_ref()?)?
+        ),
+        _ => format!(
+            "kubelet runs, but its reports do not reach the API ({})",
+            evidence.report_error.as_ref()?
+        ),
+    };
+    Some(Found::new(
+        problem,
+        format!("read `regent logs {} --unit kubelet`", it.name()),
+    ))
+}
