@@ -182,6 +182,10 @@ fn script(plan: &Plan, node: &NodePlan) -> String {
         arguments.extend([Balancer::of(node).haproxy, Balancer::of(node).keepalived]);
     }
     let mut script = ": examine the node\nset +e\n".to_owned();
+    if !node.has_member() {
+        // The image has that directory on every node.
+        script += "REGENT_ETCD_DATA=\n";
+    }
     script += &script_file!("examine-node.sh").with_arguments(arguments);
     script += MEMORY_LEFT;
     script += "echo \"memory=$(left) $(awk '$1 == \"MemTotal:\" { print int($2 / 1024) }' /proc/meminfo)\"\n";

@@ -166,7 +166,11 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
         .iter()
         .filter(|it| !it.ok())
         .map(|it| it.kind);
-    let is_symptom = |check: &CheckKind| diagnoses.iter().any(|it| it.explains(&site.plan, *check));
+    // A lost quorum is too grave to fold away, whatever its cause.
+    let is_symptom = |check: &CheckKind| {
+        (*check != CheckKind::Etcd || observed.etcd.quorum)
+            && diagnoses.iter().any(|it| it.explains(&site.plan, *check))
+    };
     Status {
         symptoms: failing.filter(is_symptom).collect(),
         diagnoses,
