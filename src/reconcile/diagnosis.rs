@@ -19,7 +19,7 @@ use regent_model::plan::{NodeRole, Plan};
 use serde::Serialize;
 
 pub(crate) use self::evidence::Evidence;
-pub(crate) use self::rules::{NODE_SILENT, OUT_OF_MEMORY, apply};
+pub(crate) use self::rules::{OUT_OF_MEMORY, apply};
 use crate::{CheckKind, ObservedState};
 
 /// The advice for a node that answers on SSH, but whose state cannot be read.
@@ -74,6 +74,11 @@ impl Diagnosis {
 
     pub fn is_cause(&self) -> bool {
         self.severity == Severity::Cause
+    }
+
+    /// Whether it is a cause that a slow host cannot account for.
+    pub(crate) fn is_certain(&self) -> bool {
+        self.is_cause() && !rules::UNCERTAIN.contains(&self.rule)
     }
 
     /// Whether the failure of this check may be a mere symptom of it.

@@ -85,6 +85,7 @@ fn corrupt_members_are_set_aside(lab: &Lab) -> Result {
 /// A power loss tears the databases of m1 and m2. regent names both without waiting for them, refuses to continue from
 /// either, and restores from m3.
 pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
+    const DAMAGED: &str = ": etcd cannot run, because its data is damaged";
     let revision = write(lab, "before-the-tear")?;
     let tear = "systemctl stop kubelet; pkill -KILL -x etcd; dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4096 seek=2 count=2048 conv=notrunc";
     lab.ssh("m1", tear)?;
@@ -94,13 +95,9 @@ pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
             lab.run(&format!("node {verb} {node}"))?;
         }
     }
-    finding(
-        lab,
-        &[
-            "cause    m1, m2: etcd cannot run, because its data is damaged",
-            "`regent restore`",
-        ],
-    )?;
+    finding(lab, &["cause    m1", DAMAGED, "`regent restore`"])?;
+    // The two share a line only if etcd's errors are the same.
+    eventually(|| contains(lab.status_with("")?, &format!("m2{DAMAGED}")))?;
     let words = [
         "m1: its database is damaged (panic: ",
         "m2: its database is damaged (panic: ",

@@ -14,10 +14,13 @@ use regent_model::plan::Plan;
 use self::node::NodeFacts;
 use super::Severity::{Cause, Warning};
 use super::{Diagnosis, Evidence, Severity};
-use crate::ObservedState;
+use crate::{CheckKind, ObservedState};
 
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
-pub(crate) const NODE_SILENT: &str = "node-silent";
+const NODE_SILENT: &str = "node-silent";
+const ETCD_SILENT: &str = "etcd-silent";
+/// The rules whose evidence is only an answer that did not come in time.
+pub(super) const UNCERTAIN: [&str; 2] = [NODE_SILENT, ETCD_SILENT];
 pub(super) const POD_FAILING: &str = "pod-failing";
 
 /// A rule's input.
@@ -26,6 +29,13 @@ struct Facts<'a> {
     observed: &'a ObservedState,
     evidence: &'a Evidence,
     api_nodes: HashMap<&'a str, &'a NodeStatus>,
+}
+
+impl Facts<'_> {
+    fn fails(&self, kind: CheckKind) -> bool {
+        let mut checks = self.observed.checks.iter();
+        checks.any(|it| it.kind == kind && !it.ok())
+    }
 }
 
 /// A rule's output.
@@ -87,10 +97,16 @@ const RULES: &[(&str, Severity, Test)] = &[
     ),
     ("component-down", Cause, OfNode(programs::failed_component)),
     ("etcd-cut-off", Cause, OfNode(node::cut_off_member)),
+    (ETCD_SILENT, Cause, OfNode(node::silent_member)),
     ("forwarding-off", Cause, OfNode(node::no_forwarding)),
     (NODE_SILENT, Cause, OfNode(node::silent)),
     ("etcd-full", Cause, OfCluster(cluster::full_etcd)),
     ("webhook", Cause, OfCluster(cluster::dead_webhook)),
+    (
+        "file-changed",
+        Cause,
+        OfNode(node::changed_files_of_failing_node),
+    ),
     ("node-pressure", Cause, OfNode(resources::pressure)),
     ("node-not-ready", Cause, OfNode(programs::unready_kubelet)),
     (POD_FAILING, Cause, OfCluster(cluster::failing_pod)),

@@ -181,8 +181,7 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
 /// Whether a check may have failed only because an answer was late, as on a busy host. A cause with evidence explains
 /// every failure but that of the other members of etcd.
 fn may_be_slow(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> bool {
-    let is_certain = |it: &&Diagnosis| it.is_cause() && it.rule != diagnosis::NODE_SILENT;
-    let certain = Vec::from_iter(diagnoses.iter().filter(is_certain));
+    let certain = Vec::from_iter(diagnoses.iter().filter(|it| it.is_certain()));
     let explained = Vec::from_iter(certain.iter().flat_map(|it| &it.nodes));
     !observed.healthy() && certain.is_empty() || etcd_may_be_slow(plan, observed, &explained)
 }

@@ -58,23 +58,20 @@ pub(super) fn near_quota(facts: &Facts<'_>) -> Option<Found> {
     (percent >= 80 && !facts.observed.etcd.is_full()).then(|| Found::new(problem, MAKE_ROOM))
 }
 
-/// kube-proxy comes first, because CoreDNS needs it.
+/// kube-proxy comes first, because CoreDNS needs it. While a Node is not ready, a pod's trouble may only follow from that.
 pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
-    let api = facts.observed.api.observation()?;
-    let fails = |kind| {
-        facts
-            .observed
-            .checks
-            .iter()
-            .any(|it| it.kind == kind && !it.ok())
-    };
+    let api = facts
+        .observed
+        .api
+        .observation()
+        .filter(|api| api.nodes.iter().all(|node| node.ready))?;
     let of_checks = [
         (CheckKind::KubeProxy, &api.proxy_pods),
         (CheckKind::Dns, &api.dns_pods),
     ];
     let mut pods = of_checks
         .into_iter()
-        .filter(|(kind, _)| fails(*kind))
+        .filter(|(kind, _)| facts.fails(*kind))
         .flat_map(|(_, pods)| pods);
     let (pod, obstacle) = pods.find_map(|pod| Some((pod, pod.obstacle.as_ref()?)))?;
     let name = quote(&pod.name)?;

@@ -4,12 +4,12 @@ use regent_clients::kubernetes::NodeStatus;
 use regent_infra::provider::DomainState;
 use regent_model::event::abridged;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeKind, NodePlan};
+use regent_model::plan::{NodeKind, NodePlan, NodeRole};
 
 use super::{Facts, Found};
-use crate::diagnosis::evidence::{Component, Exit, NodeEvidence, quote};
+use crate::diagnosis::evidence::{Component, Exit, NodeEvidence, Process, quote};
 use crate::diagnosis::why_it_may_hang;
-use crate::{Inside, NodeObservation, Stage};
+use crate::{CheckKind, Inside, NodeObservation, Stage};
 
 /// Kubelet waits for up to five minutes before it restarts a container.
 const RECENT_SECONDS: i64 = 360;
@@ -150,13 +150,32 @@ pub(super) fn expired_certificates(it: &NodeFacts<'_>) -> Option<Found> {
     ))
 }
 
+fn firewall(it: &NodeFacts<'_>) -> String {
+    format!("{} shows this node's firewall", it.ssh("nft list ruleset"))
+}
+
+pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
+    let etcd = &it.all.observed.etcd;
+    let member = etcd.member(it.node).filter(|member| !member.learner)?;
+    let runs = it
+        .components()
+        .any(|it| it.name == "etcd" && it.process == Process::Running);
+    let remedy = format!(
+        "unless it has just started, something blocks that port; {}",
+        firewall(it)
+    );
+    (etcd.quorum && runs && !etcd.answers(member)).then(|| {
+        Found::new(
+            "its etcd member runs, but does not answer on port 2379",
+            remedy,
+        )
+    })
+}
+
 pub(super) fn cut_off_member(it: &NodeFacts<'_>) -> Option<Found> {
     let etcd = &it.all.observed.etcd;
     let status = etcd.statuses.get(it.name())?;
-    let remedy = format!(
-        "allow TCP port 2380 between the members; {} shows this node's firewall",
-        it.ssh("nft list ruleset")
-    );
+    let remedy = format!("allow TCP port 2380 between the members; {}", firewall(it));
     (etcd.quorum && status.leader == 0 && !status.learner).then(|| {
         Found::new(
             "its etcd member runs, but does not hear the others' leader",
@@ -174,6 +193,14 @@ pub(super) fn no_forwarding(it: &NodeFacts<'_>) -> Option<Found> {
             remedy,
         )
     })
+}
+
+pub(super) fn changed_files_of_failing_node(it: &NodeFacts<'_>) -> Option<Found> {
+    let fails = match it.node.role {
+        NodeRole::LoadBalancer => it.all.fails(CheckKind::LoadBalancer),
+        _ => it.in_api().is_some_and(|node| !node.ready),
+    };
+    changed_files(it).filter(|_| fails)
 }
 
 pub(super) fn changed_files(it: &NodeFacts<'_>) -> Option<Found> {
