@@ -90,7 +90,7 @@ impl Case {
         nodes.find(|it| it.name == node).unwrap()
     }
 
-    fn is_unready(self, reason: &str, message: &str) -> Self {
+    fn with_unready_node(self, reason: &str, message: &str) -> Self {
         self.with(|it| {
             let node = it.node("m2");
             (node.ready, node.reason, node.message) =
@@ -98,7 +98,7 @@ impl Case {
         })
     }
 
-    fn has_pod(self, obstacle: &str) -> Self {
+    fn with_failing_pod(self, obstacle: &str) -> Self {
         self.with(|it| {
             let (name, obstacle) = ("coredns-1".into(), Some(obstacle.into()));
             api(&mut it.observed).dns_pods.push(PodStatus {
@@ -176,7 +176,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().exits("m2", "kube-scheduler", "Error", "Error: something new"),
         new().prints("m2", "process=etcd none E0105 03:00:31.38 18 pod_workers.go:1] cannot pull the image"),
         new().with(|it| it.member("m2").leader = 0),
-        new().is_unready("NodeStatusUnknown", "").prints("m2", "report-error=timeout").with(|it| drop(it.observed.etcd.statuses.remove(&name("m2")))),
+        new().with_unready_node("NodeStatusUnknown", "").prints("m2", "report-error=timeout").with(|it| drop(it.observed.etcd.statuses.remove(&name("m2")))),
         new().prints("w1", "forwarding=0"),
         new().with(silent),
         new().with(silent).prints("w1", ""),
@@ -184,11 +184,11 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with(|it| it.evidence.webhook = webhook(true)),
         new().prints("m2", "disk=rw 252000000000 36000000000 0 0 /var/lib/containerd").with(|it| it.node("m2").conditions.push("DiskPressure".into())),
         new().with(|it| it.node("m2").conditions.push("MemoryPressure".into())),
-        new().is_unready("KubeletNotReady", "PLEG is not healthy"),
-        new().is_unready("NodeStatusUnknown", "Kubelet stopped posting node status.").prints("m2", r#"report-error=E0105 03:00:31.38 18 controller.go:251] "Failed to update lease" err="Unauthorized""#),
-        new().is_unready("KubeletNotReady", "").has_pod("Unschedulable: 0/5 nodes are available").with(|it| drop(guest(&mut it.observed, "m2").files.insert("/etc/cni/net.d/10-regent.conflist".into(), String::new()))),
-        new().has_pod("CrashLoopBackOff: back-off 3s restarting failed container=coredns"),
-        new().has_pod("Unschedulable: 0/5 nodes are available"),
+        new().with_unready_node("KubeletNotReady", "PLEG is not healthy"),
+        new().with_unready_node("NodeStatusUnknown", "Kubelet stopped posting node status.").prints("m2", r#"report-error=E0105 03:00:31.38 18 controller.go:251] "Failed to update lease" err="Unauthorized""#),
+        new().with_unready_node("KubeletNotReady", "").with_failing_pod("Unschedulable: 0/5 nodes are available").with(|it| drop(guest(&mut it.observed, "m2").files.insert("/etc/cni/net.d/10-regent.conflist".into(), String::new()))),
+        new().with_failing_pod("CrashLoopBackOff: back-off 3s restarting failed container=coredns"),
+        new().with_failing_pod("Unschedulable: 0/5 nodes are available"),
         new().with(|it| drop(guest(&mut it.observed, "lb1").files.insert("/etc/haproxy/haproxy.cfg".into(), String::new()))),
         new().prints("m2", "disk=rw 10000000000 1500000000 0 0 /var/lib/containerd"),
         new().prints("m2", "memory=150 2048"),
