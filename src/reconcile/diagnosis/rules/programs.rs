@@ -34,6 +34,10 @@ impl NodeFacts<'_> {
     }
 }
 
+fn in_parentheses(message: Option<&str>) -> String {
+    message.map(|it| format!(" ({it})")).unwrap_or_default()
+}
+
 pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
     let unit = it
         .evidence?
@@ -47,12 +51,8 @@ pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
             .as_ref()
             .and_then(|error| it.known_error(name, error))
             .unwrap_or_else(|| {
-                let error = error
-                    .as_ref()
-                    .map(|error| format!(" ({error})"))
-                    .unwrap_or_default();
                 Found::new(
-                    format!("{name} exits{error}"),
+                    format!("{name} exits{}", in_parentheses(error.as_deref())),
                     format!("read `regent logs {node} --unit {name}`"),
                 )
             }),
@@ -123,21 +123,21 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
             "kube-apiserver" => observed.etcd.quorum,
             _ => is_api_ready && !observed.etcd.is_full(),
         };
-        let said = |message: &Option<String>| {
-            message
-                .as_ref()
-                .map(|it| format!(" ({it})"))
-                .unwrap_or_default()
-        };
         is_own_fault.then(|| match exit {
             Some(Exit {
                 code, message, log, ..
             }) => Found::new(
-                format!("{name} has exited with status {code}{}", said(message)),
+                format!(
+                    "{name} has exited with status {code}{}",
+                    in_parentheses(message.as_deref())
+                ),
                 format!("read {}", it.ssh(&format!("tail -n 50 {log}"))),
             ),
             None => Found::new(
-                format!("kubelet has not started {name}{}", said(kubelet)),
+                format!(
+                    "kubelet has not started {name}{}",
+                    in_parentheses(kubelet.as_deref())
+                ),
                 format!("read `regent logs {} --unit kubelet`", it.name()),
             ),
         })
