@@ -151,6 +151,12 @@ fn findings(status: &reconcile::Status, verbose: bool) -> String {
         None => format!("ok       {}\n", check.kind),
         Some(problem) => format!("missing  {}: {problem}\n", check.kind),
     }));
+    if let Some(reconcile::Lead { check, steps }) = &status.lead {
+        lines.push(format!(
+            "look     no known cause; start with the check {check}:\n"
+        ));
+        lines.extend(steps.iter().map(|step| format!("         {step}\n")));
+    }
     lines.extend(
         warnings
             .iter()

@@ -83,7 +83,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use kube::api::{Api, DeleteParams, LogParams, Patch, PatchParams, Resource};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use regent_model::event::{abridged, chain};
 use regent_model::plan::Plan;
+use regent_model::text::printable;
 use tower::buffer::BufferLayer;
 use tower::retry::RetryLayer;
 use tower::util::MapResultLayer;
@@ -322,7 +324,21 @@ impl Kubernetes {
 
     /// Whether the API server that answers says it is ready (`/readyz`).
     pub async fn ready(&self) -> bool {
-        self.text("/readyz").await.is_ok_and(|text| text == "ok")
+        self.why_unready().await.is_none()
+    }
+
+    /// The checks of `/readyz` that fail, or why it cannot be read.
+    pub async fn why_unready(&self) -> Option<String> {
+        let answer = match self.text("/readyz").await {
+            Ok(text) if text == "ok" => return None,
+            Ok(text) => text,
+            Err(kube::Error::Api(status)) if status.message.contains("[-]") => status.message,
+            Err(error) => return Some(chain(&failed("answer")(error))),
+        };
+        let checks = answer.split("[-]").skip(1);
+        let names =
+            Vec::from_iter(checks.filter_map(|it| Some(printable(it.split_once(' ')?.0, 80))));
+        Some(format!("/readyz fails: {}", abridged(&names, 3)))
     }
 }
 

@@ -76,7 +76,7 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         let findings = session.wait(NOTHING_CHANGED, async {
             let mut findings = examine_api(access, plan).await?;
             let checks = reconcile::check_through_endpoint(&access.connect_once().await?).await;
-            health::add(&mut findings, checks, is_managed);
+            health::add(&mut findings, checks, health::through_endpoint);
             Ok::<_, CommandError>(findings)
         })??;
         if !is_managed && findings.iter().any(|it| it.prediction.is_some()) {
@@ -101,7 +101,7 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         let mut findings = examined.unwrap_or_else(|error| {
             let expired = check_admin_kubeconfig(&kubeconfig).err();
             let error = expired.map_or(error, CommandError::from);
-            let remedy = "run `regent up --dry-run` to see the repair steps";
+            let remedy = "`regent status` says what to do first";
             let state = host_checks::missing(error.summary(), remedy);
             vec![host_checks::finding("API", state).into()]
         });
@@ -122,7 +122,10 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
             .chain(availability::examine_failover(&site.plan));
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
         let diagnoses = reconcile::diagnose(&site, &observed).await;
-        health::add(&mut findings, observed.checks, true);
+        let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
+        health::add(&mut findings, observed.checks, |check| {
+            health::with_leads(&leads, check)
+        });
         findings.splice(..0, diagnoses.into_iter().map(health::of_diagnosis));
         Ok(findings)
     })

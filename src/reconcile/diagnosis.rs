@@ -4,6 +4,7 @@
 //! cause is one row there and one in its test.
 
 mod evidence;
+mod leads;
 mod messages;
 mod rules;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use regent_model::plan::{NodeRole, Plan};
 use serde::Serialize;
 
 pub(crate) use self::evidence::Evidence;
+pub use self::leads::{Lead, leads};
 pub(crate) use self::rules::{OUT_OF_MEMORY, apply};
 use crate::{CheckKind, ObservedState};
 

@@ -295,11 +295,21 @@ fn connections(cluster: &ObservedCluster) -> State {
     match each.len() {
         _ if lost > 0 => missing(
             format!("{lost} of {all} new connections got no response"),
-            "configure the load balancer to check /readyz on each API server over TLS every few seconds, and to stop using a server that fails",
+            match cluster.balancers.is_empty() {
+                true => {
+                    "configure the load balancer to check /readyz on each API server over TLS every few seconds, and to stop using a server that fails"
+                }
+                false => "`regent status` checks the load balancers and each API server",
+            },
         ),
         known if known < servers => doubtful(
             format!("all {all} new connections went to only {known} of {servers} API servers"),
-            "configure the load balancer for layer 4 round-robin, and check that this kubeconfig does not bypass it",
+            match cluster.balancers.is_empty() {
+                true => {
+                    "check that the load balancer reaches every API server, that it uses layer 4 round-robin, and that this kubeconfig does not bypass it"
+                }
+                false => "`regent status` names a server that the load balancers leave out",
+            },
         ),
         _ => fine(format!(
             "{all} new connections, per API server: {}",

@@ -64,7 +64,7 @@ fn an_unhealthy_cluster_suggests_logs_and_replace() {
         };
         Failure::from(error).text()
     };
-    let member = unhealthy("etcd: no healthy voting member: m2", &["m2"]);
+    let member = unhealthy("etcd: member does not answer or vote: m2", &["m2"]);
     assert_contains(&member, "etcd keeps running without");
     let node = unhealthy("nodes: not ready: w1", &[]);
     assert_lacks(&node, "etcd keeps running");

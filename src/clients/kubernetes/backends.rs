@@ -53,11 +53,7 @@ impl Kubernetes {
     }
 
     /// Whether a Service has a ready endpoint for any port.
-    pub(super) async fn has_endpoint(
-        &self,
-        namespace: &str,
-        name: &str,
-    ) -> Result<bool, KubernetesError> {
+    pub async fn has_endpoint(&self, namespace: &str, name: &str) -> Result<bool, KubernetesError> {
         let slices = self.slices(namespace, name).await?;
         Ok(slices.iter().flat_map(|it| &it.endpoints).any(is_ready))
     }

@@ -84,11 +84,14 @@ pub(super) fn find(line: &str) -> Vec<Range<usize>> {
     spans.collect()
 }
 
-/// Whether a value cannot be a secret: nothing, asterisks, a switch, or a variable such as `$TOKEN` or `Bearer $TOKEN`.
+/// Whether a value cannot be a secret: nothing, asterisks, a switch, the query of every Kubernetes client, or a variable such as `$TOKEN` or `Bearer $TOKEN`.
 fn is_harmless(value: &str) -> bool {
     let value = value.strip_prefix("Bearer ").unwrap_or(value);
     let reference = COMPILED.reference.find(value);
     matches!(value.trim_matches('*'), "" | "true" | "false")
+        || value
+            .strip_prefix("timeout=")
+            .is_some_and(|it| it.trim_end_matches('s').parse::<u16>().is_ok())
         || reference
             .is_some_and(|it| it.len() == value.len() && !value.contains(char::is_lowercase))
 }

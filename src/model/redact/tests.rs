@@ -77,6 +77,7 @@ fn what_a_diagnosis_needs_stays() {
     let digest = "0123456789abcdef".repeat(4);
     for line in [
         &*format!("image pause:3.10@sha256:{digest} at m1.kube-system, oci://r:5000/i@sha256"),
+        r#"Put "https://10.0.0.1:6443/leases/m2?timeout=10s": context deadline exceeded"#,
         "--authorization-mode=Node,RBAC --token-ttl=2h --client-cert-auth=true --tls-private-key-file=/etc/a.key",
         r#"token_manager.go:121] "Couldn't get it" key="kube-system/dns" err="invalid bearer token""#,
         "KUBECONFIG=/etc/kubernetes/admin.conf NODE=m1 regent rehearse --without-secrets --keep",

@@ -1,19 +1,23 @@
 //! Shows the health checks of `up` and `status` among the findings of `regent doctor --cluster`.
 
-use regent_infra::host_checks::{State, doubtful, finding, fine, missing};
-use regent_reconcile::{Check, CheckKind, Diagnosis};
+use regent_infra::host_checks::{doubtful, finding, fine, missing};
+use regent_reconcile::{Check, CheckKind, Diagnosis, Lead};
 use regent_verify::availability::ClusterFinding;
 
-/// Adds a finding for each check. If there is one on its subject already, the worse of the two stays.
-pub(super) fn add(findings: &mut Vec<ClusterFinding>, checks: Vec<Check>, is_managed: bool) {
+/// Adds a finding for each check. A failing check replaces the finding on its subject.
+pub(super) fn add(
+    findings: &mut Vec<ClusterFinding>,
+    checks: Vec<Check>,
+    remedy: impl Fn(CheckKind) -> String,
+) {
     for check in checks {
         let state = match &check.problem {
             None => fine("healthy"),
-            Some(problem) => missing(problem, remedy(&check, is_managed)),
+            Some(problem) => missing(problem, remedy(check.kind)),
         };
         let mut existing = findings.iter_mut().map(|it| &mut it.finding);
         match existing.find(|it| it.subject == check.kind.name()) {
-            Some(same) if check.ok() || matches!(same.state, State::Missing { .. }) => {}
+            Some(_) if check.ok() => {}
             Some(same) => same.state = state,
             None => findings.push(finding(check.kind.name(), state).into()),
         }
@@ -30,21 +34,32 @@ pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
     finding(diagnosis.rule, state).into()
 }
 
-fn remedy(check: &Check, is_managed: bool) -> &'static str {
-    match (check.kind, is_managed) {
-        (CheckKind::PodNetwork, _) => {
-            "allow the CNI plugin's traffic between these nodes, such as UDP port 8472 for Flannel"
+/// The remedy for a check of a cluster whose nodes regent has examined.
+pub(super) fn with_leads(leads: &[Lead], check: CheckKind) -> String {
+    match leads.iter().find(|it| it.check == check) {
+        Some(lead) => lead.steps.join("; "),
+        None => "`regent status` says what to do first".to_owned(),
+    }
+}
+
+/// The remedy for a check that had only the API.
+pub(super) fn through_endpoint(check: CheckKind) -> String {
+    let remedy = match check {
+        CheckKind::PodNetwork => {
+            "check the routes between these nodes, and that they allow the CNI plugin's traffic, such as UDP port 8472 for Flannel"
         }
-        (_, true) => "run `regent up --dry-run` to see the repair steps",
-        (CheckKind::Kubelets, false) => {
+        CheckKind::Kubelets => {
             "check port 10250, `kubectl get csr`, and the ClusterRoleBinding kubeadm:apiserver-kubelet-client"
         }
-        (_, false) => "upgrade the control plane with `kubeadm upgrade`",
-    }
+        _ => "upgrade the control plane",
+    };
+    remedy.to_owned()
 }
 
 #[cfg(test)]
 mod tests {
+    use regent_infra::host_checks::State;
+
     use super::*;
 
     #[test]
@@ -59,7 +74,7 @@ mod tests {
             (CheckKind::Kubelets, None),
         ];
         let checks = checks.map(|(kind, problem)| kind.result(problem.map(str::to_owned)));
-        add(&mut findings, checks.into(), true);
+        add(&mut findings, checks.into(), through_endpoint);
         let states = Vec::from_iter(findings.into_iter().map(|it| it.finding.state));
         assert!(matches!(&states[0], State::Missing { what, .. } if what == "skew"));
         assert_eq!(states[1..], [fine("3 members"), fine("healthy")]);

@@ -220,6 +220,26 @@ fn each_rule_names_its_cause_and_nothing_else() {
 }
 
 #[test]
+fn a_failing_check_without_a_cause_gets_a_lead() {
+    let found = |mut case: Case| {
+        let failing =
+            [CheckKind::Services, CheckKind::Kubelets].map(|it| it.result(Some("fails".into())));
+        case.observed.checks.extend(failing);
+        leads(&case.plan, &case.observed, &case.while_healthy())
+    };
+    let advises_up = |lead: &Lead| lead.steps.iter().any(|it| it.contains("regent up"));
+    let leads = found(Case::new());
+    assert_eq!(
+        Vec::from_iter(leads.iter().map(|it| it.check)),
+        [CheckKind::Kubelets, CheckKind::Services]
+    );
+    assert!(!leads.iter().any(advises_up), "{leads:?}");
+    let repairable = Case::new().with(|it| it.node("m2").control_plane = false);
+    assert!(advises_up(&found(repairable)[0]));
+    assert_eq!(found(Case::new().prints("m2", "forwarding=0")), []);
+}
+
+#[test]
 fn the_manual_has_every_rule() {
     for rule in rules::names() {
         assert_contains(

@@ -21,7 +21,7 @@ use crate::diagnosis::{self, Evidence};
 use crate::observe::state::{NodeObservation, ObservedState};
 use crate::observe::{ObserveTimeouts, observe};
 use crate::operations::etcd_quota::QUOTA;
-use crate::{Check, CheckKind, Diagnosis, ReconcileError, add_end_to_end_checks};
+use crate::{Check, CheckKind, Diagnosis, Lead, ReconcileError, add_end_to_end_checks};
 
 /// The cluster at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -45,6 +45,9 @@ pub struct Status {
     pub diagnoses: Vec<Diagnosis>,
     /// The failing checks that may be mere symptoms of those causes.
     pub symptoms: Vec<CheckKind>,
+    /// Where to look for the deepest failing check that no cause explains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lead: Option<Lead>,
     /// Every certificate that kubeadm and kubelets made, node by node.
     pub certificates: Vec<Expiry>,
     /// The CA certificates, each listed once. A renewal keeps them; `regent rotate ca` replaces them.
@@ -173,6 +176,9 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     };
     Status {
         symptoms: failing.filter(is_symptom).collect(),
+        lead: diagnosis::leads(&site.plan, &observed, &diagnoses)
+            .into_iter()
+            .next(),
         diagnoses,
         ..of(&site.plan, &observed)
     }
@@ -265,6 +271,7 @@ pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
         checks: observed.checks.clone(),
         diagnoses: Vec::new(),
         symptoms: Vec::new(),
+        lead: None,
         certificates: expiries(observed, |guest| &guest.certificates).collect(),
         authorities: authorities(observed),
         behind: behind(plan, observed),

@@ -150,8 +150,13 @@ pub(super) fn expired_certificates(it: &NodeFacts<'_>) -> Option<Found> {
     ))
 }
 
-fn firewall(it: &NodeFacts<'_>) -> String {
-    format!("{} shows this node's firewall", it.ssh("nft list ruleset"))
+/// A firewall, a certificate and a flag all look the same from outside.
+fn look_at_member(it: &NodeFacts<'_>) -> String {
+    let (log, ports) = (
+        it.ssh("tail -n 20 /var/log/containers/etcd-*"),
+        it.ssh("ss -ltn; nft list ruleset"),
+    );
+    format!("read its log with {log}; {ports} shows where it listens, and the firewall")
 }
 
 pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
@@ -160,10 +165,7 @@ pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
     let runs = it
         .components()
         .any(|it| it.name == "etcd" && it.process == Process::Running);
-    let remedy = format!(
-        "unless it has just started, something blocks that port; {}",
-        firewall(it)
-    );
+    let remedy = format!("unless it has just started, {}", look_at_member(it));
     (etcd.quorum && runs && !etcd.answers(member)).then(|| {
         Found::new(
             "its etcd member runs, but does not answer on port 2379",
@@ -175,11 +177,10 @@ pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
 pub(super) fn cut_off_member(it: &NodeFacts<'_>) -> Option<Found> {
     let etcd = &it.all.observed.etcd;
     let status = etcd.statuses.get(it.name())?;
-    let remedy = format!("allow TCP port 2380 between the members; {}", firewall(it));
     (etcd.quorum && status.leader == 0 && !status.learner).then(|| {
         Found::new(
-            "its etcd member runs, but does not hear the others' leader",
-            remedy,
+            "its etcd member runs, but does not hear the others' leader on port 2380",
+            look_at_member(it),
         )
     })
 }

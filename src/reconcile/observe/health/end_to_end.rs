@@ -40,9 +40,11 @@ pub(crate) async fn of_site(site: &Site, is_up: impl Fn(&NodePlan) -> bool) -> V
     let connections = control_plane.iter().map(async |node| {
         let address = site.plan.api_server(node);
         let client = Kubernetes::connect_once(&site.kubeconfig(), address).await;
-        match client {
-            Ok(client) if client.ready().await => Ok((node.name.to_string(), client)),
-            _ => Err(&node.name),
+        let unready = |why: String| format!("{} ({why})", node.name);
+        let client = client.map_err(|error| unready(chain(&error)))?;
+        match client.why_unready().await {
+            None => Ok((node.name.to_string(), client)),
+            Some(why) => Err(unready(why)),
         }
     });
     let connections = join_all(connections).await;
@@ -151,14 +153,21 @@ async fn services(
     api: &Kubernetes,
     nodes: &[&NodePlan],
 ) -> Result<Finding, KubernetesError> {
+    let mut service = "kube-dns";
     let mut dns = api.backends("kube-system/kube-dns", Some("53")).await?;
     if matches!(dns, Backends::Missing(_)) {
         // Kubespray's name.
+        service = "coredns";
         dns = api.backends("kube-system/coredns", Some("53")).await?;
     }
     let Backends::ClusterIp(dns) = dns else {
         return Ok(Finding::NotApplicable);
     };
+    if !api.has_endpoint("kube-system", service).await? {
+        return Ok(Finding::Failed(format!(
+            "the DNS Service kube-system/{service} has no endpoint: its selector matches no ready pod"
+        )));
+    }
     let configuration = api.cluster_configuration().await?;
     let domain = configuration["networking"]["dnsDomain"].as_str();
     let name = format!(

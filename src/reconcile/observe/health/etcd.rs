@@ -47,7 +47,10 @@ pub(super) fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
     }
     let unplanned = etcd.unplanned(&[plan]).into_iter();
     join_problems([
-        listed("no healthy voting member", failed_members(plan, observed)),
+        listed(
+            "member does not answer or vote",
+            failed_members(plan, observed),
+        ),
         listed("unplanned member", unplanned.map(|member| &member.peer)),
         alarms(plan, observed),
     ])

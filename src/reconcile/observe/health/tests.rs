@@ -273,7 +273,7 @@ fn unreachable_components_are_named() {
         missing(&cluster),
         [
             "domains: does not answer: m3 (no answer within 4s)",
-            "etcd: no healthy voting member: m3",
+            "etcd: member does not answer or vote: m3",
             "controllers: could not check: m3; not seen running: kube-controller-manager-m3, kube-scheduler-m3",
             "nodes: could not check: m3; no report seen since its boot: m3",
             "DNS: could not check: m3; coredns 3 of 4",
