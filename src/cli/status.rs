@@ -151,10 +151,19 @@ fn findings(status: &reconcile::Status, verbose: bool) -> String {
         None => format!("ok       {}\n", check.kind),
         Some(problem) => format!("missing  {}: {problem}\n", check.kind),
     }));
+    lines.extend(
+        status
+            .differences
+            .iter()
+            .map(|it| format!("unusual  {it}\n")),
+    );
     if let Some(reconcile::Lead { check, steps }) = &status.lead {
-        lines.push(format!(
-            "look     no known cause; start with the check {check}:\n"
-        ));
+        let first = if status.differences.is_empty() {
+            ""
+        } else {
+            "what is unusual; if that is intended, go on with "
+        };
+        lines.push(format!("look     start with {first}the check {check}:\n"));
         lines.extend(steps.iter().map(|step| format!("         {step}\n")));
     }
     lines.extend(

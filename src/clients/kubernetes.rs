@@ -10,6 +10,7 @@ mod components;
 mod configuration;
 mod endpoint;
 mod error;
+mod events;
 mod eviction;
 mod expiry;
 mod foreign;

@@ -122,6 +122,8 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
             .chain(availability::examine_failover(&site.plan));
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
         let diagnoses = reconcile::diagnose(&site, &observed).await;
+        let differences = reconcile::differences(&site, &observed, &diagnoses).await;
+        findings.extend(health::of_differences(&differences));
         let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
         health::add(&mut findings, observed.checks, |check| {
             health::with_leads(&leads, check)

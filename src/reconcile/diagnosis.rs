@@ -3,6 +3,7 @@
 //! [`evidence`] asks the nodes. [`rules`] is a table of pure functions over their answers and one observation, so a new
 //! cause is one row there and one in its test.
 
+mod differences;
 mod evidence;
 mod leads;
 mod messages;
@@ -19,6 +20,7 @@ use regent_model::name::NodeName;
 use regent_model::plan::{NodeRole, Plan};
 use serde::Serialize;
 
+pub use self::differences::differences;
 pub(crate) use self::evidence::Evidence;
 pub use self::leads::{Lead, leads};
 pub(crate) use self::rules::{OUT_OF_MEMORY, apply};
@@ -57,6 +59,10 @@ pub struct Diagnosis {
     /// Whether it stays until somebody acts.
     #[serde(skip)]
     pub(crate) lasts: bool,
+    #[serde(skip)]
+    is_certain: bool,
+    #[serde(skip)]
+    explains: rules::Explains,
 }
 
 impl fmt::Display for Diagnosis {
@@ -80,7 +86,7 @@ impl Diagnosis {
 
     /// Whether it is a cause that a slow host cannot account for.
     pub(crate) fn is_certain(&self) -> bool {
-        self.is_cause() && !rules::UNCERTAIN.contains(&self.rule)
+        self.is_cause() && self.is_certain
     }
 
     /// Whether the failure of this check may be a mere symptom of it.
@@ -90,19 +96,9 @@ impl Diagnosis {
                 .is_some_and(|it| it.role == NodeRole::Worker)
         };
         let is_on_workers = !self.nodes.is_empty() && self.nodes.iter().all(is_worker);
-        self.is_cause()
-            && match check {
-                CheckKind::Certificates | CheckKind::Versions => false,
-                _ if self.rule == rules::POD_FAILING => matches!(
-                    check,
-                    CheckKind::Dns
-                        | CheckKind::KubeProxy
-                        | CheckKind::PodNetwork
-                        | CheckKind::Services
-                ),
-                CheckKind::ApiServers => !is_on_workers,
-                other => !(is_on_workers && CheckKind::CONTROL_PLANE.contains(&other)),
-            }
+        let is_of_control_plane =
+            check == CheckKind::ApiServers || CheckKind::CONTROL_PLANE.contains(&check);
+        self.is_cause() && self.explains.includes(check) && !(is_on_workers && is_of_control_plane)
     }
 }
 

@@ -159,6 +159,38 @@ pub fn a_crashing_coredns_leads_to_its_error(lab: &Lab) -> Result {
     lab.is_healthy()
 }
 
+/// No rule knows this edit. The nodes of a new lab differ in nothing else.
+pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
+    const FILE: &str = "/var/lib/kubelet/config.yaml";
+    lab.ssh(
+        "w1",
+        &format!("echo 'enableServer: false' >>{FILE}; systemctl restart kubelet"),
+    )?;
+    let status = eventually_within(RECOVERED, || {
+        let status = lab.status_with("")?;
+        contains(&status, "go on with the check kubelets").map(|()| status)
+    })?;
+    let unusual = Vec::from_iter(status.lines().filter(|line| line.starts_with("unusual")));
+    expect(
+        unusual == [format!("unusual  only w1 has {FILE}: enableServer: false")],
+        &status,
+    )?;
+    contains(
+        lab.shell(
+            status
+                .split('`')
+                .find(|it| it.contains("find /etc"))
+                .ok_or("no command")?,
+        )?,
+        FILE,
+    )?;
+    lab.ssh(
+        "w1",
+        &format!("sed -i '$d' {FILE}; systemctl restart kubelet"),
+    )?;
+    lab.is_healthy()
+}
+
 /// Reading a named pipe hangs like reading from a dead mount.
 pub fn the_wait_for_a_hanging_node_is_explained_and_ends(lab: &Lab) -> Result {
     const FILE: &str = "/etc/regent/raise-etcd-weight";

@@ -21,6 +21,8 @@ pub struct NodeStatus {
     pub since: Option<String>,
     /// kubelet's reason, where it is not ready.
     pub reason: Option<String>,
+    /// When its kubelet last posted that condition.
+    pub posted: Option<jiff::Timestamp>,
     /// The message of its condition `Ready`.
     pub message: Option<String>,
     /// Whether it is not ready because it has no CNI plugin.
@@ -90,6 +92,7 @@ impl NodeStatus {
             reason: ready
                 .filter(|condition| condition.status != "True")
                 .and_then(|condition| condition.reason.clone()),
+            posted: ready.and_then(|condition| Some(condition.last_heartbeat_time.as_ref()?.0)),
             message: ready.and_then(|condition| condition.message.clone()),
             without_network: ready
                 .and_then(|condition| condition.message.as_ref())
@@ -120,6 +123,8 @@ pub struct Rollout {
     pub observed: bool,
     /// Whether a Deployment restricts its pods to certain nodes, other than by operating system.
     pub pinned: bool,
+    /// Whether a Deployment has changes that it holds back, because it is paused.
+    pub is_held: bool,
 }
 
 fn is_pinned(pod: PodSpec) -> bool {
@@ -140,6 +145,7 @@ impl Rollout {
             wanted: spec.replicas.unwrap_or(1),
             available: status.available_replicas.unwrap_or(0).min(updated),
             observed: status.observed_generation >= deployment.metadata.generation,
+            is_held: spec.paused == Some(true) && Some(updated) < status.replicas,
             pinned: spec.template.spec.is_some_and(is_pinned),
         }
     }
@@ -152,6 +158,7 @@ impl Rollout {
             available: status.number_available.unwrap_or(0).min(updated),
             observed: status.observed_generation >= daemons.metadata.generation,
             pinned: false,
+            is_held: false,
         }
     }
 

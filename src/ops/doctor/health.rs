@@ -34,6 +34,14 @@ pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
     finding(diagnosis.rule, state).into()
 }
 
+pub(super) fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
+    let state = doubtful(
+        differences.join("; "),
+        "suspect these differences between nodes of one role first, unless they are intended",
+    );
+    (!differences.is_empty()).then(|| finding("unusual", state).into())
+}
+
 /// The remedy for a check of a cluster whose nodes regent has examined.
 pub(super) fn with_leads(leads: &[Lead], check: CheckKind) -> String {
     match leads.iter().find(|it| it.check == check) {

@@ -19,6 +19,7 @@ use regent_model::redact::redact;
 use regent_model::text::printable;
 use serde::Deserialize;
 
+use crate::lookup::connect_api;
 use crate::{ObserveTimeouts, ObservedState, startup_error};
 
 /// An API server waits 10 s for a webhook, unless its configuration says otherwise.
@@ -34,6 +35,8 @@ pub(crate) struct Evidence {
     pub(super) nodes: BTreeMap<NodeName, NodeEvidence>,
     pub(super) faults: Vec<ActiveFault>,
     pub(super) webhook: Option<DeadWebhook>,
+    /// The controllers in `kube-system` that could not create a pod, with the reason, the latest first.
+    pub(super) refused_pods: Vec<(String, String)>,
     /// When it was collected, by regent's clock.
     pub(super) at: Timestamp,
 }
@@ -140,11 +143,21 @@ impl Evidence {
             let asked = node_time::timeout(WEBHOOK_TIMEOUT, Kubernetes::dead_webhook(&kubeconfig));
             asked.await.ok()?.ok()?
         };
-        let (nodes, webhook) = futures::join!(on_nodes(asked), Box::pin(webhook));
+        let refused_pods = async {
+            observed.api.observation().filter(|_| !observed.healthy())?;
+            let asked = async { connect_api(site).await?.refused_system_pods().await };
+            node_time::timeout(ObserveTimeouts::for_status(&site.plan).node, asked)
+                .await
+                .ok()?
+                .ok()
+        };
+        let (nodes, webhook, refused_pods) =
+            futures::join!(on_nodes(asked), Box::pin(webhook), Box::pin(refused_pods));
         Self {
             nodes: nodes.into_iter().flatten().collect(),
             faults: site.lab.with_record(|it| it.faults.clone()),
             webhook,
+            refused_pods: refused_pods.unwrap_or_default(),
             at: Timestamp::now(),
         }
     }

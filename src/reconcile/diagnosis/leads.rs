@@ -1,5 +1,7 @@
 //! Says where to look when a check fails and no rule knows why.
 
+use std::collections::BTreeSet;
+
 use regent_model::plan::Plan;
 use serde::Serialize;
 
@@ -9,6 +11,8 @@ use crate::{CheckKind, ObservedState, planner};
 
 /// Most failures follow an edit.
 const NEWEST_FILES: &str = "`regent ssh NODE 'find /etc /opt/cni /var/lib/kubelet/*.* -type f -printf \"%C+ %p\\n\" | sort | tail'` lists a node's latest edits";
+
+const WARNINGS: &str = "`regent kubectl --namespace kube-system events --types Warning` has the latest problems at its end";
 
 /// Where each check's reasons show. A check that stands higher may be why a lower one fails.
 const PLACES: [(CheckKind, &[&str]); 12] = [
@@ -22,14 +26,15 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::ApiServers,
         &[
-            "`regent ssh NODE 'tail -n 20 /var/log/containers/kube-apiserver-*; nft list ruleset'` shows a server's log and firewall",
+            "`regent ssh NODE 'tail -n 20 /var/log/containers/kube-apiserver-*; ss -ltn'` shows a server's log, and where it listens",
             NEWEST_FILES,
         ],
     ),
     (
         CheckKind::LoadBalancer,
         &[
-            "`regent logs NODE --unit haproxy --unit keepalived` says why a load balancer leaves a server out or takes the address",
+            "`regent logs NODE --unit haproxy` says why a load balancer leaves a server out",
+            "`regent logs NODE --unit keepalived` says which one should hold the address; two in the state MASTER do not hear each other's VRRP (IP protocol 112)",
             "`regent ssh NODE 'ip address; ip route; nft list ruleset'` shows the network at either end",
         ],
     ),
@@ -58,29 +63,25 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::KubeProxy,
         &[
-            "`regent kubectl --namespace kube-system describe daemonset,pod --selector k8s-app=kube-proxy` says where it may run and why it does not",
+            "`regent kubectl --namespace kube-system describe daemonset kube-proxy` says on which nodes it may run",
+            "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-proxy --prefix` has its errors",
+            WARNINGS,
         ],
     ),
     (
         CheckKind::Dns,
         &[
             "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-dns --prefix` has CoreDNS's errors",
-            "`regent kubectl --namespace kube-system describe deployment,replicaset,pod --selector k8s-app=kube-dns` says why a pod is missing or not ready",
+            "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
+            WARNINGS,
         ],
     ),
-    (
-        CheckKind::Kubelets,
-        &[
-            "`regent ssh NODE 'ss -ltn sport 10250; nft list ruleset'` shows where a kubelet listens, and its firewall",
-            "`regent logs NODE --unit kubelet` has its refusals",
-            NEWEST_FILES,
-        ],
-    ),
+    (CheckKind::Kubelets, &[NEWEST_FILES]),
     (
         CheckKind::PodNetwork,
         &[
-            "`regent ssh NODE 'ip route; ip link; nft list ruleset'` shows the routes to pods and the firewall at either end",
-            "an overlay needs its own port, such as UDP 8472 for Flannel",
+            "`regent ssh NODE 'ip route; ip link'` shows the routes to pods at either end",
+            "`regent ssh NODE 'nft list ruleset'` shows the firewall, which must pass the pods' traffic or their tunnel's",
         ],
     ),
     (
@@ -97,30 +98,70 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     ),
 ];
 
+/// Where to look first for a failure of [`CheckKind::Kubelets`], by parts of its error.
+const KUBELET_ERRORS: [(&[&str], &str); 4] = [
+    (
+        &["refused", "timed out", "no route"],
+        "`regent ssh NODE 'ss -ltn sport 10250; ip neighbour; nft list ruleset'` shows where its kubelet listens, its neighbours and its firewall",
+    ),
+    (
+        &["tls:", "x509"],
+        "`regent kubectl get csr` shows whether a kubelet's serving certificate waits for approval",
+    ),
+    (
+        &["Unauthorized"],
+        "the CA in kubelet's `clientCAFile` must have issued the API server's `--kubelet-client-certificate`",
+    ),
+    (
+        &["Forbidden"],
+        "`regent kubectl describe clusterrolebinding kubeadm:apiserver-kubelet-client` shows whom kubelets admit",
+    ),
+];
+
 /// Where to look for the reason of a failing check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Lead {
     pub check: CheckKind,
-    /// Commands are in backticks, and `NODE` stands for a node that the check names.
-    pub steps: Vec<&'static str>,
+    /// Commands are in backticks. If the check names several nodes, `NODE` stands for any of them.
+    pub steps: Vec<String>,
 }
 
 /// The leads for the failing checks that no cause explains, the deepest first.
 pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> Vec<Lead> {
-    let is_open = |kind: CheckKind| {
-        observed.checks.iter().any(|it| it.kind == kind && !it.ok())
-            && !diagnoses.iter().any(|it| it.explains(plan, kind))
-    };
-    let open = PLACES.iter().filter(|(kind, _)| is_open(*kind));
-    let leads = open.map(|(check, places)| {
+    let open = PLACES
+        .iter()
+        .filter(|(kind, _)| !diagnoses.iter().any(|it| it.explains(plan, *kind)));
+    let leads = open.filter_map(|(check, places)| {
+        let mut results = observed.checks.iter().filter(|it| it.kind == *check);
+        let problem = results.find_map(|it| it.problem.as_ref())?;
+        let node = only_node(plan, problem).unwrap_or("NODE");
+        let known = KUBELET_ERRORS.iter().filter(|(parts, _)| {
+            *check == CheckKind::Kubelets && parts.iter().any(|it| problem.contains(it))
+        });
         let actions = planner::next(plan, Some(plan), observed).actions;
         let repairs = actions.iter().any(|it| it.outcome() == Outcome::Changed);
         let up = repairs.then_some("`regent up --dry-run` has steps that may repair it");
-        let steps = up.into_iter().chain(places.iter().copied()).collect();
-        Lead {
+        let steps = up
+            .into_iter()
+            .chain(known.map(|it| it.1))
+            .chain(places.iter().copied());
+        Some(Lead {
             check: *check,
-            steps,
-        }
+            steps: steps.map(|step| step.replace("NODE", node)).collect(),
+        })
     });
     leads.collect()
+}
+
+/// The node that a problem singles out. Of requests through some nodes to others, it is the end that has only one.
+fn only_node<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
+    let plan = plan.indexed();
+    let mut single = problem.split(" for pods on ").filter_map(|part| {
+        let names = BTreeSet::from_iter(
+            part.split([' ', ',', ':', ';'])
+                .filter(|word| plan.named(word).is_some()),
+        );
+        names.first().copied().filter(|_| names.len() == 1)
+    });
+    single.next().filter(|_| single.next().is_none())
 }

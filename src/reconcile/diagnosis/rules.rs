@@ -13,15 +13,10 @@ use regent_model::plan::Plan;
 
 use self::node::NodeFacts;
 use super::Severity::{Cause, Warning};
-use super::{Diagnosis, Evidence, Severity};
+use super::{Diagnosis, Evidence};
 use crate::{CheckKind, ObservedState};
 
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
-const NODE_SILENT: &str = "node-silent";
-const ETCD_SILENT: &str = "etcd-silent";
-/// The rules whose evidence is only an answer that did not come in time.
-pub(super) const UNCERTAIN: [&str; 2] = [NODE_SILENT, ETCD_SILENT];
-pub(super) const POD_FAILING: &str = "pod-failing";
 
 /// A rule's input.
 struct Facts<'a> {
@@ -36,6 +31,11 @@ impl Facts<'_> {
         let mut checks = self.observed.checks.iter();
         checks.any(|it| it.kind == kind && !it.ok())
     }
+
+    /// Whether some API server is unusable. What needs it fails too, and is no cause.
+    fn lacks_api_server(&self) -> bool {
+        self.fails(CheckKind::ApiServers) || self.fails(CheckKind::LoadBalancer)
+    }
 }
 
 /// A rule's output.
@@ -43,6 +43,7 @@ struct Found {
     problem: String,
     remedy: String,
     lasts: bool,
+    is_certain: bool,
 }
 
 impl Found {
@@ -52,6 +53,15 @@ impl Found {
             problem: problem.into(),
             remedy: remedy.into(),
             lasts: false,
+            is_certain: true,
+        }
+    }
+
+    /// Only an answer that did not come in time, as on a slow host.
+    fn late(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            is_certain: false,
+            ..Self::new(problem, remedy)
         }
     }
 
@@ -69,56 +79,78 @@ enum Test {
     OfCluster(fn(&Facts<'_>) -> Option<Found>),
 }
 
+/// The checks that can fail because of what a rule finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Explains {
+    /// The rule only warns.
+    Nothing,
+    /// Those of the system's pods and their network.
+    Pods,
+    /// Those too that need a working kubelet.
+    Nodes,
+    All,
+}
+
+impl Explains {
+    pub(super) fn includes(self, check: CheckKind) -> bool {
+        use CheckKind as Check;
+        match check {
+            Check::Certificates | Check::Versions => false,
+            Check::Dns | Check::KubeProxy | Check::PodNetwork | Check::Services | Check::Addons => {
+                self != Nothing
+            }
+            Check::Nodes | Check::Controllers | Check::Kubelets => matches!(self, Nodes | All),
+            Check::Domains | Check::LoadBalancer | Check::Etcd | Check::Api | Check::ApiServers => {
+                self == All
+            }
+        }
+    }
+}
+
+use Explains::{All, Nodes, Nothing, Pods};
 use Test::{OfCluster, OfNode};
 
 /// The names are in `docs/reference/diagnosis.md`, and programs read them.
-const RULES: &[(&str, Severity, Test)] = &[
-    ("fault", Cause, OfNode(node::fault)),
-    ("node-down", Cause, OfNode(node::down)),
-    ("disk-read-only", Cause, OfNode(resources::read_only_disk)),
-    ("disk-full", Cause, OfNode(resources::full_disk)),
-    (OUT_OF_MEMORY, Cause, OfNode(resources::out_of_memory)),
-    ("clock", Cause, OfNode(resources::wrong_clock)),
+const RULES: &[(&str, Explains, Test)] = &[
+    ("fault", All, OfNode(node::fault)),
+    ("node-down", All, OfNode(node::down)),
+    ("disk-read-only", All, OfNode(resources::read_only_disk)),
+    ("disk-full", All, OfNode(resources::full_disk)),
+    (OUT_OF_MEMORY, All, OfNode(resources::out_of_memory)),
+    ("clock", All, OfNode(resources::wrong_clock)),
     (
         "certificates-expired",
-        Cause,
+        All,
         OfNode(node::expired_certificates),
     ),
-    ("service-down", Cause, OfNode(programs::stopped_unit)),
-    (
-        "component-paused",
-        Cause,
-        OfNode(programs::paused_component),
-    ),
-    (
-        "component-missing",
-        Cause,
-        OfNode(programs::missing_manifest),
-    ),
-    ("component-down", Cause, OfNode(programs::failed_component)),
-    ("etcd-cut-off", Cause, OfNode(node::cut_off_member)),
-    (ETCD_SILENT, Cause, OfNode(node::silent_member)),
-    ("forwarding-off", Cause, OfNode(node::no_forwarding)),
-    (NODE_SILENT, Cause, OfNode(node::silent)),
-    ("etcd-full", Cause, OfCluster(cluster::full_etcd)),
-    ("webhook", Cause, OfCluster(cluster::dead_webhook)),
+    ("service-down", All, OfNode(programs::stopped_unit)),
+    ("component-paused", All, OfNode(programs::paused_component)),
+    ("component-missing", All, OfNode(programs::missing_manifest)),
+    ("component-down", All, OfNode(programs::failed_component)),
+    ("etcd-cut-off", All, OfNode(node::cut_off_member)),
+    ("etcd-silent", All, OfNode(node::silent_member)),
+    ("forwarding-off", Pods, OfNode(node::no_forwarding)),
+    ("node-silent", All, OfNode(node::silent)),
+    ("etcd-full", All, OfCluster(cluster::full_etcd)),
+    ("webhook", All, OfCluster(cluster::dead_webhook)),
     (
         "file-changed",
-        Cause,
+        All,
         OfNode(node::changed_files_of_failing_node),
     ),
-    ("node-pressure", Cause, OfNode(resources::pressure)),
-    ("node-not-ready", Cause, OfNode(programs::unready_kubelet)),
-    (POD_FAILING, Cause, OfCluster(cluster::failing_pod)),
-    ("file-changed", Warning, OfNode(node::changed_files)),
-    ("disk-low", Warning, OfNode(resources::low_disk)),
-    ("memory-low", Warning, OfNode(resources::low_memory)),
-    ("etcd-quota", Warning, OfCluster(cluster::near_quota)),
-    ("etcd-slow", Warning, OfNode(resources::slow_member)),
-    ("backups-stopped", Warning, OfNode(backups::stopped)),
-    ("backups-unmounted", Warning, OfNode(backups::unmounted)),
-    ("backups-old", Warning, OfCluster(backups::old)),
-    ("backups-none", Warning, OfCluster(backups::none)),
+    ("node-pressure", Nodes, OfNode(resources::pressure)),
+    ("node-not-ready", Nodes, OfNode(programs::unready_kubelet)),
+    ("pod-refused", Pods, OfCluster(cluster::refused_pod)),
+    ("pod-failing", Pods, OfCluster(cluster::failing_pod)),
+    ("file-changed", Nothing, OfNode(node::changed_files)),
+    ("disk-low", Nothing, OfNode(resources::low_disk)),
+    ("memory-low", Nothing, OfNode(resources::low_memory)),
+    ("etcd-quota", Nothing, OfCluster(cluster::near_quota)),
+    ("etcd-slow", Nothing, OfNode(resources::slow_member)),
+    ("backups-stopped", Nothing, OfNode(backups::stopped)),
+    ("backups-unmounted", Nothing, OfNode(backups::unmounted)),
+    ("backups-old", Nothing, OfCluster(backups::old)),
+    ("backups-none", Nothing, OfCluster(backups::none)),
 ];
 
 #[cfg(test)]
@@ -136,21 +168,21 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
     };
     let mut unexplained = Vec::from_iter(plan.nodes.iter().map(|node| NodeFacts::of(&facts, node)));
     let mut all: Vec<Diagnosis> = Vec::new();
-    for (rule, severity, test) in RULES {
+    for (rule, explains, test) in RULES {
         let mut found = Vec::new();
         match test {
             OfCluster(test) => found.extend(test(&facts).map(|it| (None, it))),
             OfNode(test) => unexplained.retain(|node| {
                 let result = test(node);
-                let is_explained = result.is_some() && *severity == Cause;
+                let is_explained = result.is_some() && *explains != Nothing;
                 found.extend(result.map(|it| (Some(node.name().clone()), it)));
                 !is_explained
             }),
         }
-        let severity = if observed.healthy() {
+        let severity = if observed.healthy() || *explains == Nothing {
             Warning
         } else {
-            *severity
+            Cause
         };
         for (
             node,
@@ -158,6 +190,7 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
                 problem,
                 remedy,
                 lasts,
+                is_certain,
             },
         ) in found
         {
@@ -175,6 +208,8 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
                     problem,
                     remedy,
                     lasts,
+                    is_certain,
+                    explains: *explains,
                 }),
             }
         }

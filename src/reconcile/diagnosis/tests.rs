@@ -187,6 +187,11 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with_unready_node("KubeletNotReady", "PLEG is not healthy"),
         new().with_unready_node("NodeStatusUnknown", "Kubelet stopped posting node status.").prints("m2", r#"report-error=E0105 03:00:31.38 18 controller.go:251] "Failed to update lease" err="Unauthorized""#),
         new().with_unready_node("KubeletNotReady", "").with_failing_pod("Unschedulable: 0/5 nodes are available").with(|it| drop(guest(&mut it.observed, "m2").files.insert("/etc/cni/net.d/10-regent.conflist".into(), String::new()))),
+        new().with(|it| {
+            api(&mut it.observed).proxy_pods.clear();
+            it.observed.checks.push(CheckKind::KubeProxy.result(Some("not seen running: w2".into())));
+            it.evidence.refused_pods = vec![("other".into(), "old".into()), ("kube-proxy".into(), "violates PodSecurity".into())];
+        }),
         new().with_failing_pod("CrashLoopBackOff: back-off 3s restarting failed container=coredns"),
         new().with_failing_pod("Unschedulable: 0/5 nodes are available"),
         new().with(|it| drop(guest(&mut it.observed, "lb1").files.insert("/etc/haproxy/haproxy.cfg".into(), String::new()))),
@@ -222,8 +227,8 @@ fn each_rule_names_its_cause_and_nothing_else() {
 #[test]
 fn a_failing_check_without_a_cause_gets_a_lead() {
     let found = |mut case: Case| {
-        let failing =
-            [CheckKind::Services, CheckKind::Kubelets].map(|it| it.result(Some("fails".into())));
+        let failing = [CheckKind::Services, CheckKind::Kubelets]
+            .map(|it| it.result(Some("fails through m1, m2 for pods on w1: refused".into())));
         case.observed.checks.extend(failing);
         leads(&case.plan, &case.observed, &case.while_healthy())
     };
@@ -233,10 +238,73 @@ fn a_failing_check_without_a_cause_gets_a_lead() {
         Vec::from_iter(leads.iter().map(|it| it.check)),
         [CheckKind::Kubelets, CheckKind::Services]
     );
+    assert_contains(&leads[0].steps[0], "`regent ssh w1 'ss ");
     assert!(!leads.iter().any(advises_up), "{leads:?}");
     let repairable = Case::new().with(|it| it.node("m2").control_plane = false);
     assert!(advises_up(&found(repairable)[0]));
-    assert_eq!(found(Case::new().prints("m2", "forwarding=0")), []);
+    assert_eq!(found(Case::new().prints("m2", "process=etcd T")), []);
+}
+
+#[test]
+fn what_needs_an_unusable_api_server_is_no_cause() {
+    let cases = [
+        Case::new()
+            .with_unready_node("NodeStatusUnknown", "")
+            .prints("m2", "report-error=refused"),
+        Case::new().exits("m2", "kube-scheduler", "Error", "Error: lost the lease"),
+        Case::new().with_failing_pod("CrashLoopBackOff"),
+    ];
+    let unready = CheckKind::ApiServers.result(Some("not ready: m2".into()));
+    for case in cases {
+        assert_eq!(
+            case.with(|it| it.observed.checks.push(unready.clone()))
+                .while_failing(),
+            []
+        );
+    }
+}
+
+#[test]
+fn a_pod_that_waits_for_its_predecessor_is_no_cause() {
+    let case = Case::new().with_failing_pod("Unschedulable: 0/5 nodes are available");
+    let case = case.with(|it| api(&mut it.observed).dns_pods[0].terminating = true);
+    assert_eq!(case.while_failing(), []);
+}
+
+#[test]
+fn only_a_setting_that_sets_one_node_apart_is_shown() {
+    let plan = Case::new().plan;
+    let settings = |edits: [(&str, &str); 2]| {
+        let each = plan.nodes.iter().map(|node| {
+            let edit = edits.iter().find(|it| it.0 == node.name.as_str());
+            let (name, address, pods) = (
+                &node.name,
+                node.address,
+                node.pod_subnet.unwrap_or(plan.network.pod_subnet),
+            );
+            let edit = edit.map_or("flag: --a=1", |it| it.1);
+            (
+                node,
+                format!(
+                    "flag: --name={name} --url=https://{address}:1\nroute: {} dev a\n{edit}",
+                    pods.addr()
+                ),
+            )
+        });
+        differences::compare(&plan, &Vec::from_iter(each))
+    };
+    assert_eq!(settings([("", ""); 2]), [""; 0]);
+    assert_eq!(
+        settings([
+            ("m2", "flag: --a=2"),
+            ("w1", "flag: --a=1\nflag: --password=hunter22")
+        ]),
+        [
+            "only m2 has flag: --a=2",
+            "only m2 lacks flag: --a=1",
+            "only w1 has flag: --password=[secret]"
+        ]
+    );
 }
 
 #[test]

@@ -272,17 +272,14 @@ fn balancer(plan: &Plan, observed: &ObservedState) -> Option<String> {
         .all(|node| observed.guest(&node.name).is_some());
     let held = match holders.len() {
         0 if !all_answer => None,
-        0 => Some(format!("no load balancer holds the endpoint's address {address}")),
+        0 => Some(format!(
+            "no load balancer holds the endpoint's address {address}"
+        )),
         1 => None,
         _ => listed(
             &format!("more than one node holds the endpoint's address {address}"),
             holders,
-        )
-        .map(|held| {
-            format!(
-                "{held}; they do not receive each other's VRRP packets, so allow IP protocol 112 in the firewall"
-            )
-        }),
+        ),
     };
     join_problems(each.chain([held]))
 }
@@ -395,6 +392,8 @@ fn dns(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<St
     let wanted = (wanted - i32::try_from(closed).unwrap_or(0)).max(1);
     if !rollout.observed {
         Some("the Deployment coredns has changed, and its controller has not observed the change yet".to_owned())
+    } else if rollout.is_held {
+        Some("the rollout of coredns is paused; `regent kubectl --namespace kube-system rollout resume deployment coredns` finishes it".to_owned())
     } else if available < wanted {
         Some(format!("coredns {available} of {wanted}"))
     } else {

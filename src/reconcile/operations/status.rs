@@ -48,6 +48,9 @@ pub struct Status {
     /// Where to look for the deepest failing check that no cause explains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lead: Option<Lead>,
+    /// The settings in which a node differs from the others of its role, while a check fails.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<String>,
     /// Every certificate that kubeadm and kubelets made, node by node.
     pub certificates: Vec<Expiry>,
     /// The CA certificates, each listed once. A renewal keeps them; `regent rotate ca` replaces them.
@@ -176,6 +179,7 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     };
     Status {
         symptoms: failing.filter(is_symptom).collect(),
+        differences: diagnosis::differences(site, &observed, &diagnoses).await,
         lead: diagnosis::leads(&site.plan, &observed, &diagnoses)
             .into_iter()
             .next(),
@@ -272,6 +276,7 @@ pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
         diagnoses: Vec::new(),
         symptoms: Vec::new(),
         lead: None,
+        differences: Vec::new(),
         certificates: expiries(observed, |guest| &guest.certificates).collect(),
         authorities: authorities(observed),
         behind: behind(plan, observed),

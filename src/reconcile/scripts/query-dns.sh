@@ -22,6 +22,8 @@ done
 set -- $header
 if [ $# -lt 8 ]; then
 	echo 'no answer'
+elif [ $(($4 % 16)) = 3 ]; then
+	echo 'no such name (NXDOMAIN)'
 elif [ $(($4 % 16)) != 0 ]; then
 	echo "DNS response code $(($4 % 16))"
 elif [ $(($7 + $8)) = 0 ]; then

@@ -58,13 +58,46 @@ pub(super) fn near_quota(facts: &Facts<'_>) -> Option<Found> {
     (percent >= 80 && !facts.observed.etcd.is_full()).then(|| Found::new(problem, MAKE_ROOM))
 }
 
-/// kube-proxy comes first, because CoreDNS needs it. While a Node is not ready, a pod's trouble may only follow from that.
+/// An Event outlives its reason, so a pod must still be missing.
+pub(super) fn refused_pod(facts: &Facts<'_>) -> Option<Found> {
+    let api = facts
+        .observed
+        .api
+        .observation()
+        .filter(|_| facts.evidence.webhook.is_none())?;
+    let is_missing = |owner: &str| match owner {
+        "kube-proxy" => facts.fails(CheckKind::KubeProxy) && api.proxy_pods.len() < api.nodes.len(),
+        _ => {
+            let wanted = api.dns.and_then(|it| usize::try_from(it.wanted).ok());
+            owner.starts_with("coredns-")
+                && facts.fails(CheckKind::Dns)
+                && Some(api.dns_pods.len()) < wanted
+        }
+    };
+    let (owner, why) = facts
+        .evidence
+        .refused_pods
+        .iter()
+        .find(|(owner, _)| is_missing(owner))?;
+    Some(Found::new(
+        format!(
+            "the API refuses a pod of kube-system/{} ({})",
+            quote(owner)?,
+            quote(why)?
+        ),
+        "correct what the message names; the controller then tries again, within 17 minutes",
+    ))
+}
+
+/// kube-proxy comes first, because CoreDNS needs it. While a Node or an API server is not ready, a pod's trouble may only follow from that.
 pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
     let api = facts
         .observed
         .api
         .observation()
-        .filter(|api| api.nodes.iter().all(|node| node.ready))?;
+        .filter(|api| api.nodes.iter().all(|node| node.ready) && !facts.lacks_api_server())?;
+    // A new CoreDNS pod cannot be scheduled until the one that it replaces is gone.
+    let is_replacing = api.dns_pods.iter().any(|pod| pod.terminating);
     let of_checks = [
         (CheckKind::KubeProxy, &api.proxy_pods),
         (CheckKind::Dns, &api.dns_pods),
@@ -73,7 +106,10 @@ pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
         .into_iter()
         .filter(|(kind, _)| facts.fails(*kind))
         .flat_map(|(_, pods)| pods);
-    let (pod, obstacle) = pods.find_map(|pod| Some((pod, pod.obstacle.as_ref()?)))?;
+    let (pod, obstacle) = pods.find_map(|pod| {
+        let obstacle = pod.obstacle.as_ref()?;
+        (!is_replacing || !obstacle.starts_with("Unschedulable")).then_some((pod, obstacle))
+    })?;
     let name = quote(&pod.name)?;
     let look = match obstacle.starts_with("CrashLoopBackOff") {
         true => "logs",

@@ -124,7 +124,7 @@ pub(super) fn silent(it: &NodeFacts<'_>) -> Option<Found> {
         if is_in_lab {
             remedy += &format!(", and if it stays so, {restart}");
         }
-        return Some(Found::new(
+        return Some(Found::late(
             format!("the node answers on SSH, but regent cannot read its state ({why})"),
             remedy,
         ));
@@ -133,7 +133,7 @@ pub(super) fn silent(it: &NodeFacts<'_>) -> Option<Found> {
         true => format!("if this host is not overloaded, {restart}"),
         false => "check the server's load and network".to_owned(),
     };
-    Some(Found::new(
+    Some(Found::late(
         format!("the node runs, but does not answer ({why})"),
         remedy,
     ))
@@ -167,7 +167,7 @@ pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
         .any(|it| it.name == "etcd" && it.process == Process::Running);
     let remedy = format!("unless it has just started, {}", look_at_member(it));
     (etcd.quorum && runs && !etcd.answers(member)).then(|| {
-        Found::new(
+        Found::late(
             "its etcd member runs, but does not answer on port 2379",
             remedy,
         )

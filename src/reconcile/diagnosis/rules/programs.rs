@@ -101,7 +101,8 @@ pub(super) fn missing_manifest(it: &NodeFacts<'_>) -> Option<Found> {
 pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
     let observed = it.all.observed;
     let is_api_ready = observed.api.observation().is_some_and(|api| api.ready)
-        && it.all.evidence.webhook.is_none();
+        && it.all.evidence.webhook.is_none()
+        && !it.all.lacks_api_server();
     let explain = |component: &Component| {
         let (name, exit) = (&component.name, recent_exit(component));
         let Process::Absent(kubelet) = &component.process else {
@@ -120,7 +121,10 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
         // These exit whenever what they need is down.
         let is_own_fault = match name.as_str() {
             "etcd" => true,
-            "kube-apiserver" => observed.etcd.quorum,
+            "kube-apiserver" => {
+                observed.etcd.quorum
+                    && (!it.node.has_member() || observed.etcd.is_healthy_on(it.node))
+            }
             _ => is_api_ready && !observed.etcd.is_full(),
         };
         is_own_fault.then(|| match exit {
@@ -160,6 +164,8 @@ pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
             "kubelet reports that the node is not ready ({})",
             quote(node.message.as_ref()?)?
         ),
+        // It reports to its own node's API server.
+        _ if it.node.role == NodeRole::ControlPlane && it.all.lacks_api_server() => return None,
         _ => format!(
             "kubelet runs, but its reports do not reach the API ({})",
             evidence.report_error.as_ref()?

@@ -288,6 +288,7 @@ mod tests {
         assert_eq!(query(Some((0, 1))), "");
         assert_eq!(query(Some((0, 0))), "no address in the answer\n");
         assert_eq!(query(Some((2, 0))), "DNS response code 2\n");
+        assert_eq!(query(Some((3, 0))), "no such name (NXDOMAIN)\n");
         assert_eq!(query(None), "no answer\n");
     }
 }

@@ -16,6 +16,7 @@ fn ago(seconds: i64) -> Timestamp {
 
 fn rolled_out(replicas: i32) -> Rollout {
     Rollout {
+        is_held: false,
         wanted: replicas,
         available: replicas,
         observed: true,
@@ -197,6 +198,17 @@ fn adopted_coredns_pods_must_spread_once_a_node_has_joined() {
     }
 }
 
+#[test]
+fn a_paused_rollout_is_not_taken_for_missing_pods() {
+    let mut cluster = healthy();
+    api(&mut cluster.1).dns = Some(Rollout {
+        available: 0,
+        is_held: true,
+        ..rolled_out(4)
+    });
+    assert!(missing(&cluster)[0].starts_with("DNS: the rollout of coredns is paused"));
+}
+
 /// Otherwise `up` would wait for them to spread until it times out.
 #[test]
 fn pinned_coredns_pods_may_share_a_node() {
@@ -296,19 +308,14 @@ fn a_check_names_only_the_silent_nodes_that_it_concerns() {
     assert_contains(&missing, "nodes: could not check: m3, w1;");
 }
 
-/// A firewall between them allows all Kubernetes ports, but not VRRP.
 #[test]
-fn two_address_holders_get_a_hint_about_vrrp() {
+fn two_address_holders_are_named() {
     let mut cluster = healthy();
     for node in ["lb1", "m1"] {
         guest(&mut cluster.1, node).endpoint = true;
     }
     let missing = missing(&cluster).join("\n");
-    let parts = [
-        "load balancer: more than one node holds",
-        ": lb1, m1; they",
-        "VRRP",
-    ];
+    let parts = ["load balancer: more than one node holds", ": lb1, m1"];
     assert!(parts.iter().all(|it| missing.contains(it)), "{missing}");
 }
 

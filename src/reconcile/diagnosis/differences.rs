@@ -1,0 +1,100 @@
+//! Finds the settings in which one node differs from the others of its role. That shows an edit for which no rule exists.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use regent_infra::node::script_file;
+use regent_infra::site::Site;
+use regent_model::fan_out::on_nodes;
+use regent_model::plan::{NodePlan, Plan};
+
+use super::Diagnosis;
+use super::evidence::quote;
+use crate::{ObserveTimeouts, ObservedState};
+
+/// The most differences that are shown for one node, and for all.
+const MAX_OF_NODE: usize = 3;
+const MAX_OF_ALL: usize = 9;
+
+/// One line for each difference. Nothing while every check passes, or if a cause is beyond doubt.
+pub async fn differences(
+    site: &Site,
+    observed: &ObservedState,
+    diagnoses: &[Diagnosis],
+) -> Vec<String> {
+    if observed.healthy() || diagnoses.iter().any(|it| it.lasts) {
+        return Vec::new();
+    }
+    let limit = ObserveTimeouts::for_status(&site.plan).node;
+    let answering = site
+        .plan
+        .nodes
+        .iter()
+        .filter(|node| observed.guest(&node.name).is_some());
+    let asked = answering.map(async |node| {
+        let script = site.node(&node.name)?.script(format!(
+            ": print the settings\nset +e\n{}",
+            script_file!("print-settings.sh").plain()
+        ));
+        Some((node, script.deadline(limit).run().await.ok()?))
+    });
+    let settings = Vec::from_iter(on_nodes(asked).await.into_iter().flatten());
+    compare(&site.plan, &settings)
+}
+
+/// Compares the nodes that were installed alike.
+pub(super) fn compare(plan: &Plan, settings: &[(&NodePlan, String)]) -> Vec<String> {
+    let own_words = BTreeSet::from_iter(
+        plan.nodes
+            .iter()
+            .flat_map(|it| [it.name.to_string(), it.address.to_string()]),
+    );
+    let is_own = |word: &str| {
+        own_words.contains(word)
+            || word
+                .parse::<Ipv4Addr>()
+                .is_ok_and(|it| plan.network.pod_subnet.contains(&it))
+    };
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, text) in settings {
+        let lines = BTreeMap::from_iter(text.lines().map(|line| (masked(line, is_own), line)));
+        groups
+            .entry((node.role, node.adopted))
+            .or_default()
+            .push((*node, lines));
+    }
+    let mut found = Vec::new();
+    for group in groups.values().filter(|group| group.len() > 1) {
+        let mut holders: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
+        for (key, line) in group.iter().flat_map(|(_, lines)| lines) {
+            holders.entry(key).or_insert((0, line)).0 += 1;
+        }
+        let held_by = |count| Vec::from_iter(holders.iter().filter(|(_, it)| it.0 == count));
+        let rare = held_by(1);
+        // Of two nodes, the one lacks what only the other has.
+        let common = if group.len() > 2 {
+            held_by(group.len() - 1)
+        } else {
+            Vec::new()
+        };
+        for (node, lines) in group {
+            let has = rare
+                .iter()
+                .filter_map(|(key, _)| Some(("has", *lines.get(**key)?)));
+            let lacks = common.iter().filter(|(key, _)| !lines.contains_key(**key));
+            let all = has.chain(lacks.map(|(_, (_, line))| ("lacks", *line)));
+            let shown = all.filter_map(|(verb, line)| {
+                Some(format!("only {} {verb} {}", node.name, quote(line)?))
+            });
+            found.extend(shown.take(MAX_OF_NODE));
+        }
+    }
+    found.truncate(MAX_OF_ALL);
+    found
+}
+
+/// A line without the names and addresses that differ from node to node anyway.
+fn masked(line: &str, is_own: impl Fn(&str) -> bool) -> String {
+    let words = line.split(|letter: char| !letter.is_alphanumeric() && !".-".contains(letter));
+    Vec::from_iter(words.map(|word| if is_own(word) { "" } else { word })).join(" ")
+}

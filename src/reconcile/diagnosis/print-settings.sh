@@ -1,0 +1,37 @@
+#!/bin/sh
+# Prints the settings that the nodes of one role usually share, as lines of `SOURCE: SETTING`. Changes nothing, and reads no
+# key. Takes no arguments. Runs without `set -e`.
+of() { sed -n "s|^[[:space:]]*\(- \)\?\([^#[:space:]]\)|$1: \2|p"; }
+
+for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet /etc/kubernetes/manifests/* \
+	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
+	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
+	# Each member has the list of the time when it joined.
+	[ ! -f "$file" ] || grep -v -e '--initial-cluster=' "$file" | of "$file"
+done
+for file in /etc/kubernetes/kubelet.conf /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf; do
+	grep -s -e '^ *server: ' -e '^ *client-certificate: ' "$file" | of "$file"
+done
+for file in ca.crt front-proxy-ca.crt etcd/ca.crt sa.pub; do
+	cksum <"$REGENT_PKI/$file" | of "checksum of $REGENT_PKI/$file"
+done 2>/dev/null
+find /opt/cni/bin /etc/cni/net.d "$REGENT_PKI" -type f \( -empty -printf '%p, empty\n' -o -perm -u+x -printf '%p, executable\n' -o -print \) 2>/dev/null | of file
+
+# Pods come and go, and keepalived moves its address.
+others() { grep -v -E 'veth|cali|lxc|cni0|proto keepalived'; }
+ip -4 -oneline address | others | awk '{ print $4, "on", $2 }' | of address
+ip -oneline link | others | sed 's/^[0-9]*: \([^:@]*\)[^ ]* [^ ]* \(mtu [0-9]*\).* \(state [A-Z]*\).*/\1 \2 \3/' | of link
+ip -4 route | others | of route
+ip -4 route | grep -c ' via ' | of 'routes with a gateway'
+ip -4 rule | tr '\t' ' ' | of 'routing rule'
+ip -4 neighbour show nud permanent | of 'fixed neighbour'
+tc qdisc 2>/dev/null | others | grep -v ' noqueue ' | of 'traffic control'
+iptables-save 2>/dev/null | sed 's/ \[[0-9:]*\]$//' | grep -E '^-A |^:[A-Z]* DROP' | grep -v -E 'KUBE-|CNI-|cali-|CILIUM' | of iptables
+nft list tables 2>/dev/null | while read -r _ family table; do
+	echo "nftables: table $family $table"
+	# iptables-save has shown its own tables.
+	case $family.$table in ip*.kube-proxy | ip*.cni* | ip*.filter | ip*.nat | ip*.mangle | ip*.raw) continue ;; esac
+	nft --stateless --terse list table "$family" "$table" | grep -v '[{}]$' | of "nftables table $table"
+done
+sysctl net.ipv4.conf.all net.ipv4.ip_local_port_range net.bridge 2>/dev/null | tr '\t' ' ' | of sysctl
+exit 0
