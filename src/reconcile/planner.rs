@@ -278,6 +278,10 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
     if !next.actions.contains(&Action::Connectivity) {
         balance(facts, ca, next);
         external::bootstrap(facts, next);
+        // Nodes that start together use only their own API servers, and need not wait for the endpoint's election.
+        if !next.actions.is_empty() && control_plane::can_init_together(facts) {
+            bootstrap(facts, next);
+        }
     }
 }
 
@@ -292,9 +296,11 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
         if !next.refusals.is_empty() || facts.data_may_be_hidden() || waits {
             return;
         }
-        next.actions
-            .extend(control_plane::bootstrap_node(facts).map(Action::Init));
-        if !next.actions.is_empty() {
+        if let Some(node) = control_plane::bootstrap_node(facts) {
+            match control_plane::can_init_together(facts) {
+                true => next.act_on(facts.wanted.control_plane(), Action::InitTogether),
+                false => next.actions.push(Action::Init(node)),
+            }
             addons::load_images(facts, next);
             late_workers::start(facts, next);
         }

@@ -95,6 +95,22 @@ pub fn up_resumes_from_each_failpoint_alone(lab: &Lab) -> Result {
     )
 }
 
+/// Three control-plane nodes start together, and so pass through other states than two.
+pub fn masters_that_start_together_resume_after_a_kill(lab: &Lab) -> Result {
+    lab.write(&(nodes(3, 0) + ONE_BALANCER))?;
+    for point in [
+        "certificate authority m1/during:100",
+        "init m1/during:40",
+        "init m2/during:1500",
+        "init m1/after",
+    ] {
+        println!("        {point}");
+        resumes_from(lab, point)?;
+        lab.down()?;
+    }
+    Ok(())
+}
+
 fn resumes_from(lab: &Lab, point: &str) -> Result {
     // An action may end before its `during` point.
     let up = lab.with_failpoint("up", point)?;

@@ -18,8 +18,8 @@ use crate::actions::reconfigure::Part;
 use crate::actions::worker_joins::WorkerJoins;
 use crate::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
-    force_new_cluster, images, in_place, init, kubeadm, labels, load_balancer, manifests,
-    membership, node_settings, reconfigure, recover, renew, setup,
+    force_new_cluster, images, in_place, init, init_together, kubeadm, labels, load_balancer,
+    manifests, membership, node_settings, reconfigure, recover, renew, setup,
 };
 use crate::control_loop::{Outcome, ReconcileTarget};
 use crate::failpoint::{self, Moment};
@@ -311,6 +311,9 @@ impl<'a> Reconciler<'a> {
                 Ok(retry(|| kubernetes.undo_drain(node.as_str())).await?)
             }
             Action::Connectivity => connectivity::check(site).await,
+            Action::Authority(node) if init_together::is_possible(&site.plan) => {
+                init_together::create_keys(site, node).await
+            }
             Action::Authority(node) => control_plane::create_ca(site, node).await,
             Action::Balance(node) => load_balancer::balance(site, node).await,
             Action::Init(node) => {
@@ -320,6 +323,17 @@ impl<'a> Reconciler<'a> {
                 let _ = self.secrets.set(secrets);
                 self.configure_addons_early().await
             }
+            Action::InitTogether(node) => match site.plan.control_plane().next() {
+                Some(first) if first.name != *node => {
+                    Box::pin(init_together::follow(site, node, first)).await
+                }
+                _ => {
+                    let _ = self
+                        .secrets
+                        .set(Box::pin(init_together::lead(site, node)).await?);
+                    self.configure_addons_early().await
+                }
+            },
             Action::Save(node) => endpoint::save(site, node).await,
             Action::Certify(node) => endpoint::certify(site, node).await,
             Action::Repoint(node) => endpoint::repoint(site, node).await,

@@ -15,23 +15,27 @@ use crate::observe::state::Etcd;
 /// The etcd flag for a member of an existing cluster.
 pub(crate) const EXISTING: &str = "--initial-cluster-state=existing";
 
-/// The script that creates the data of a new one-member cluster, with a temporary etcd that no client can reach.
+/// The script that creates a node's data for a new cluster of these `members`, with a temporary etcd that no client can reach.
 ///
 /// The static pod comes afterwards and has [`EXISTING`] from the start. With kubeadm's own manifest, etcd bootstraps a
 /// cluster whenever it finds no data. That empty cluster would have the lost one's IDs, which derive from name and
 /// address, and so would take its place. With the flag, etcd exits instead (`bootstrapCluster` in its
 /// `server/etcdserver/bootstrap.go`).
-pub(crate) fn bootstrap(plan: &Plan, node: &NodePlan) -> String {
+pub(crate) fn bootstrap<'a>(
+    plan: &Plan,
+    node: &NodePlan,
+    members: impl IntoIterator<Item = &'a NodePlan>,
+) -> String {
     // The token only feeds the IDs, so it may differ from the configured one in its punctuation.
     let token = plan.extra_args.etcd.get("initial-cluster-token");
     let token = token.map_or("etcd-cluster".to_owned(), |token| {
         token.replace(|letter: char| !letter.is_alphanumeric(), "-")
     });
-    script_file!("../scripts/bootstrap-etcd-data.sh").with_arguments([
-        node.name.as_str(),
-        &peer_url(node.address),
-        &token,
-    ])
+    let members = members
+        .into_iter()
+        .map(|it| format!("{}={}", it.name, peer_url(it.address)));
+    let own = [node.name.to_string(), peer_url(node.address), token];
+    script_file!("../scripts/bootstrap-etcd-data.sh").with_arguments(own.into_iter().chain(members))
 }
 
 /// The script that removes an etcd static pod without [`EXISTING`]. It must run in `/etc/kubernetes`.

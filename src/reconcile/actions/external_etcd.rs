@@ -167,7 +167,9 @@ pub(crate) async fn start_member(
     };
     let phase = |phase| format!("kubeadm init phase {phase} --config {CONFIG}");
     let mut then = Vec::from(CERTIFICATE_PHASES.map(phase));
-    then.extend((origin == Origin::Bootstraps).then(|| etcd_data::bootstrap(plan, planned)));
+    then.extend(
+        (origin == Origin::Bootstraps).then(|| etcd_data::bootstrap(plan, planned, [planned])),
+    );
     then.extend((origin != Origin::Kept { pod: true }).then(|| phase(POD_PHASE)));
     then.push("systemctl start containerd && systemctl restart kubelet".to_owned());
     let run = Invocation {

@@ -16,8 +16,8 @@ use crate::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
 use crate::lookup::{connect_api, planned, script_succeeds};
 
 /// The phases that start the node's pods, and those that need the API.
-const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
-const CLUSTER_PHASES: [&str; 8] = [
+pub(super) const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
+pub(super) const CLUSTER_PHASES: [&str; 8] = [
     "wait-control-plane",
     "upload-config",
     "upload-certs",
@@ -29,7 +29,7 @@ const CLUSTER_PHASES: [&str; 8] = [
 ];
 
 /// The configuration for the first member's static pod. The one that the cluster stores lacks regent's etcd flag.
-const ETCD_CONFIG: &str = "/run/regent/founded.yaml";
+pub(super) const ETCD_CONFIG: &str = "/run/regent/founded.yaml";
 
 /// Initializes the cluster on the node, and returns the secrets with which other nodes join.
 pub(crate) async fn init(site: &Site, name: &NodeName) -> Result<JoinSecrets, ReconcileError> {
@@ -57,7 +57,7 @@ pub(crate) async fn init(site: &Site, name: &NodeName) -> Result<JoinSecrets, Re
             let rest =
                 arguments_skipping(plan, &[&NODE_PHASES[..], &["certs", "kubeconfig"]].concat());
             then = Some(shell::all_of([
-                etcd_data::bootstrap(plan, node),
+                etcd_data::bootstrap(plan, node, [node]),
                 format!("kubeadm init phase etcd local --config {ETCD_CONFIG}"),
                 format!("kubeadm {rest}"),
             ]));
@@ -86,7 +86,7 @@ pub(crate) async fn init(site: &Site, name: &NodeName) -> Result<JoinSecrets, Re
 }
 
 /// kubeadm's arguments for all phases except these.
-fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
+pub(super) fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
     let skipped = match phases {
         [] => String::new(),
         _ => format!(" --skip-phases={}", phases.join(",")),

@@ -22,6 +22,7 @@ mod host_kubeadm;
 pub(super) mod images;
 pub(super) mod in_place;
 pub(super) mod init;
+pub(crate) mod init_together;
 pub(super) mod install_addons;
 pub(super) mod kubeadm;
 pub(super) mod labels;

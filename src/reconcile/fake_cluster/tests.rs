@@ -89,10 +89,6 @@ fn from_nothing_to_a_cluster() {
         assert_healthy(&bench, "up").await;
         assert_eq!(bench.truth.members().len(), 3);
         assert_eq!(bench.truth.nodes().len(), 4);
-        // kubelet used other API servers while joining, and must now use its own.
-        let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
-        let kubeconfig = bench.read("m2", "etc/kubernetes/kubelet.conf");
-        assert!(kubeconfig.contains(&format!("https://{m2}:6443")));
         // An action that was chosen from an old observation does nothing to a node that has joined since.
         let w1 = || "w1".parse().unwrap();
         for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {

@@ -21,6 +21,9 @@ use crate::{Action, Check, CheckKind, fingerprint};
 pub use etcd::Etcd;
 pub use kubeadm::{Kubeadm, Stage};
 
+/// Kubelet retries its lease at least every 7 s.
+const FIRST_LEASE_SECONDS: i32 = 10;
+
 /// The result of one observation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObservedState {
@@ -99,6 +102,7 @@ impl ReconcileProgress {
             | Action::Revive(_)
             | Action::Kubelet(_)
             | Action::Init(_)
+            | Action::InitTogether(_)
             | Action::FoundEtcd(_)
             | Action::JoinEtcd(_)
             | Action::JoinControlPlane(_) => {
@@ -414,14 +418,18 @@ impl ObservedState {
     /// Whether a node's kubelet has renewed its lease recently and since the node booted. Otherwise the Node's status
     /// may be stale. Both times are by the node's clock.
     pub fn reported(&self, api: &ApiObservation, node: &NodeName) -> bool {
-        let (Some(guest), Some(lease)) = (self.guest(node), api.leases.get(node.as_str())) else {
-            return false;
+        let (reported, seconds) = match api.leases.get(node.as_str()) {
+            Some(lease) => (lease.renewed, lease.seconds),
+            // A new kubelet backs off from creating its lease until seconds after it has registered.
+            None => (api.node(node).and_then(|it| it.posted), FIRST_LEASE_SECONDS),
         };
-        let (Some(booted), Some(now), Some(renewed)) = (guest.booted, guest.now, lease.renewed)
-        else {
-            return false;
-        };
-        let age = now.duration_since(renewed).as_secs();
-        renewed >= booted && age <= i64::from(lease.seconds)
+        let times = self
+            .guest(node)
+            .and_then(|guest| guest.booted.zip(guest.now));
+        times
+            .zip(reported)
+            .is_some_and(|((booted, now), reported)| {
+                reported >= booted && now.duration_since(reported).as_secs() <= i64::from(seconds)
+            })
     }
 }

@@ -236,15 +236,15 @@ fn kubelet_flags_override_an_adopted_cluster_configuration() {
     assert_eq!(rendered(&servers), [true; 3]);
 }
 
-/// Drivers share all steps and files. Only the domain documents differ, and two kubeadm settings, because a container
+/// With two control-plane nodes, drivers share all steps and files. Only the domain documents differ, and two kubeadm settings, because a container
 /// shares its host's kernel.
 #[test]
 fn driver_changes_only_its_own_files() {
-    let (lxc, qemu) = (plan(&spec(3, 2)), on_qemu(&spec(3, 2)));
+    let (lxc, qemu) = (plan(&spec(2, 2)), on_qemu(&spec(2, 2)));
+    assert_eq!(steps(&lxc), steps(&qemu));
     let drivers_own = |path: &str| {
         path.starts_with("libvirt/") && path != "libvirt/network.xml" || path.contains("/kubeadm-")
     };
-    assert_eq!(steps(&lxc), steps(&qemu));
     assert_eq!(
         Plan {
             driver: Driver::Qemu,

@@ -61,6 +61,8 @@ pub enum Action {
     Balance(NodeName),
     /// Runs `kubeadm init` on the first control-plane node, or only its missing phases if etcd already has data.
     Init(NodeName),
+    /// Starts a control-plane node of a new cluster, at the same time as the others.
+    InitTogether(NodeName),
     /// Saves the node's kubeadm files in the lab, with an etcd snapshot for a control-plane node.
     Save(NodeName),
     /// Reissues the API server's certificate with every planned name.
@@ -149,7 +151,7 @@ impl Action {
         Self::Authority(_) => "certificate authority",
         Self::Trust => "trust",
         Self::Balance(_) => "load balancer",
-        Self::Init(_) => "init",
+        Self::Init(_) | Self::InitTogether(_) => "init",
         Self::Save(_) => "save",
         Self::Certify(_) => "serving certificate",
         Self::Repoint(_) => "repoint",
@@ -197,6 +199,7 @@ impl Action {
             | Self::Authority(node)
             | Self::Balance(node)
             | Self::Init(node)
+            | Self::InitTogether(node)
             | Self::Save(node)
             | Self::Certify(node)
             | Self::Repoint(node)
@@ -289,7 +292,7 @@ impl Action {
                 "resume `regent rotate ca`: make every node trust the new CAs".to_owned()
             }
             Self::Balance(node) => format!("{node}: start or reload haproxy and keepalived"),
-            Self::Init(node) => format!("{node}: kubeadm init"),
+            Self::Init(node) | Self::InitTogether(node) => format!("{node}: kubeadm init"),
             Self::Save(node) => format!("{node}: back up kubeadm's files and any etcd data"),
             Self::Certify(node) => {
                 format!(

@@ -8,6 +8,7 @@ use regent_model::plan::{NodePlan, NodeRole};
 use super::{
     Action, Facts, Next, RefusalKind, ResetReason, adopted, external, leave, lost, quorum,
 };
+use crate::actions::init_together;
 use crate::observe::state::{NodeObservation, Stage};
 
 /// Repairs etcd's members and their nodes before any node joins.
@@ -271,6 +272,23 @@ fn unplanned<'a>(facts: &Facts<'a>) -> Option<(NodeName, &'a Member)> {
 pub(super) fn without_data(facts: &Facts<'_>, role: NodeRole) -> bool {
     let mut nodes = facts.wanted.nodes_with(role);
     nodes.all(|node| facts.shows(node, |guest| !guest.kubeadm.data))
+}
+
+/// Whether a new cluster's control-plane nodes can start together: none has been touched, and the first has the keys.
+/// Many workers join faster while there is only one member and one API server.
+pub(super) fn can_init_together(facts: &Facts<'_>) -> bool {
+    let (wanted, given_up) = (facts.wanted, &facts.observed.run.given_up);
+    let is_untouched =
+        |it: &NodePlan| facts.is_at_stage(it, Stage::Blank) && !given_up.contains(&it.name);
+    let has_keys = |it: &NodePlan| {
+        facts.shows(it, |guest| {
+            guest.kubeadm.has(&init_together::shared_keys(it))
+        })
+    };
+    init_together::is_possible(wanted)
+        && !facts.has_late_workers
+        && wanted.control_plane().all(is_untouched)
+        && wanted.control_plane().next().is_some_and(has_keys)
 }
 
 /// The node for the first `kubeadm init`: the one that has the CA.

@@ -193,9 +193,8 @@ mod tests {
         ];
         for variant in variants {
             let steps = steps(&planned(variant));
-            let joins = steps.iter();
-            let joins = joins.filter(|step| matches!(step, Action::JoinControlPlane(_)));
-            assert_eq!(joins.count(), 2);
+            let starts_m2 = |step: &Action| matches!(step, Action::JoinControlPlane(node) | Action::InitTogether(node) if node.as_str() == "m2");
+            assert!(steps.iter().any(starts_m2), "{steps:?}");
             let once: BTreeSet<_> = steps.iter().collect();
             assert_eq!(once.len(), steps.len(), "{steps:?}");
             assert_eq!(steps.last(), Some(&Action::Settle));

@@ -12,6 +12,7 @@ use regent_model::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
 use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
 use crate::actions::addons;
+use crate::actions::init_together;
 use crate::observe::state::kubeadm::{KEYS, SECRETS_KEY, files_of_joined_node};
 use crate::observe::state::{
     Api, ApiObservation, Inside, InstalledAddon, Kubeconfig, NodeObservation, ObservedState, Stage,
@@ -182,7 +183,15 @@ impl ObservedState {
                 }
             }
             Action::Trust => self.trust_next(),
-            Action::Authority(node) => self.guest_mut(node).ca = Some(CA.to_owned()),
+            Action::Authority(node) => {
+                let guest = self.guest_mut(node);
+                guest.ca = Some(CA.to_owned());
+                let together = wanted
+                    .node(node)
+                    .filter(|_| init_together::is_possible(wanted));
+                let keys = together.into_iter().flat_map(init_together::shared_keys);
+                guest.kubeadm.files.extend(keys.map(str::to_owned));
+            }
             Action::Balance(node) => {
                 let ca = self.ca(wanted);
                 let held = self.endpoint_holders().next().is_some();
@@ -190,7 +199,7 @@ impl ObservedState {
                 guest.balancing = Some(ca);
                 guest.endpoint |= !held;
             }
-            Action::Init(node) => {
+            Action::Init(node) | Action::InitTogether(node) => {
                 self.joined(wanted, node);
                 self.etcd.quorum = true;
                 let api = self.api_mut();

@@ -38,15 +38,28 @@ fn from_nothing_to_a_cluster() {
     assert_eq!(steps(&plan).len(), 22);
 }
 
-/// The planner does not depend on the driver.
 #[test]
-fn every_kind_of_node_is_treated_alike() {
-    let containers = planned(3, 2);
-    let machines = Plan {
-        driver: Driver::Qemu,
-        ..containers.clone()
+fn the_driver_decides_only_whether_masters_start_together() {
+    let as_machines = |plan| {
+        steps(&Plan {
+            driver: Driver::Qemu,
+            ..plan
+        })
     };
-    assert_eq!(steps(&containers), steps(&machines));
+    assert_eq!(steps(&planned(2, 2)), as_machines(planned(2, 2)));
+    let together = |steps: Vec<Action>| {
+        steps
+            .iter()
+            .filter(|it| matches!(it, Action::InitTogether(_)))
+            .count()
+    };
+    let counts = [
+        steps(&planned(3, 2)),
+        as_machines(planned(3, 2)),
+        steps(&planned(3, 5)),
+    ]
+    .map(together);
+    assert_eq!(counts, [3, 0, 0]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ kubeadm reset --force --cert-dir "$REGENT_PKI" --skip-phases=remove-etcd-member 
 rm -rf "${REGENT_PKI:?}" /etc/kubernetes/*.conf /etc/kubernetes/manifests/* /etc/cni/net.d/.kubernetes*
 if [ "$etcd" = member ]; then
 	archive_data_without_wal
-	rm -rf "${REGENT_ETCD_DATA:?}/member"
+	rm -rf "${REGENT_ETCD_DATA:?}/member" "$REGENT_ETCD_DATA/staged"
 	clear_interrupted_restore
 fi
 if [ "$mode" = keep-ca ]; then

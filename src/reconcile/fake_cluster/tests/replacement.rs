@@ -22,6 +22,10 @@ fn nodes_are_replaced() {
         let before = member("m1");
         bench.replace("m1").await.unwrap();
         assert_ne!(member("m1"), before, "m1 is the old one");
+        // kubelet used other API servers while joining, and must now use its own.
+        let m1 = bench.truth.plan.control_plane().next().unwrap().address;
+        let kubeconfig = bench.read("m1", "etc/kubernetes/kubelet.conf");
+        assert!(kubeconfig.contains(&format!("https://{m1}:6443")));
         let leader = bench.truth.leader().unwrap();
         assert_eq!(leader.node, "m2", "m1 did not transfer its leadership");
         let commands = fs::read_to_string(bench.shared("told")).unwrap();

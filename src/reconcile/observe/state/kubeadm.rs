@@ -172,7 +172,7 @@ impl Kubeadm {
         (self.data || !node.has_member()) && self.has(&made_on(node, &KEYS))
     }
 
-    fn has(&self, files: &[&str]) -> bool {
+    pub(crate) fn has(&self, files: &[&str]) -> bool {
         files.iter().all(|&file| self.files.contains(file))
     }
 }

@@ -65,8 +65,18 @@ impl Model {
     }
 
     fn go(&self, action: &Action, stages: &[Stage]) -> Result<(), ReconcileError> {
-        for stage in stages {
-            self.stage(action.node().unwrap(), *stage)?;
+        for (at, stage) in stages.iter().enumerate() {
+            let node = action.node().unwrap();
+            // The model runs a round's actions in turn, so a node that waits for the others continues in the background.
+            if *stage == Stage::Meet
+                && matches!(action, Action::InitTogether(_))
+                && !self.can_meet()
+            {
+                let kubeadms = stages[at..].iter().filter(|it| **it != Stage::Kubeconfig);
+                self.machine(node).busy = kubeadms.copied().collect();
+                return Ok(());
+            }
+            self.stage(node, *stage)?;
         }
         Ok(())
     }
@@ -80,11 +90,13 @@ impl Model {
         };
         if node {
             (machine.runs, machine.balancing) = (false, None);
+            machine.busy.clear();
         } else if left.contains(&Stage::Listed) && matches!(action, Action::JoinEtcd(_)) {
             // regent adds the member itself, and only then starts kubeadm.
         } else if matches!(
             action,
             Action::Init(_)
+                | Action::InitTogether(_)
                 | Action::FoundEtcd(_)
                 | Action::JoinEtcd(_)
                 | Action::JoinControlPlane(_)
@@ -96,7 +108,7 @@ impl Model {
                 _ => Stage::Kubeconfig,
             };
             let kubeadms = left.iter().filter(|stage| **stage != regents);
-            machine.busy = kubeadms.copied().collect();
+            machine.busy.extend(kubeadms);
         }
     }
 
@@ -224,6 +236,7 @@ impl Model {
             | Action::Addons
             | Action::Authority(_)
             | Action::Init(_)
+            | Action::InitTogether(_)
             | Action::Restore(_)
             | Action::FoundEtcd(_)
             | Action::JoinEtcd(_)

@@ -71,6 +71,13 @@ impl Model {
             Action::Init(node) | Action::FoundEtcd(node) if data(node).is_none() => {
                 require(has_no_data, "begins a second cluster");
             }
+            Action::InitTogether(node) => {
+                require(data(node).is_none(), "beside its own data");
+                require(
+                    has_no_data || state.members.iter().any(|it| it.name == node.as_str()),
+                    "begins a second cluster",
+                );
+            }
             Action::Authority(node) => {
                 let external = self.planned(node).external_etcd;
                 let other = state.machines.values().find(|machine| match external {

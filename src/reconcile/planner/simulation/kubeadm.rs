@@ -7,6 +7,7 @@ use regent_model::plan::NodeRole;
 use regent_model::plan::render::kubeadm::sans;
 
 use super::model::{Data, Model, failed};
+use crate::actions::init_together;
 use crate::observe::state::kubeadm::{
     DERIVED, ETCD_CLIENT, KEYS, KUBECONFIGS, KUBELET, STATIC_PODS, made_on,
 };
@@ -18,6 +19,8 @@ pub(super) enum Stage {
     Files(&'static [&'static str]),
     Authority,
     Found,
+    /// Waits for a majority of the new members, and gets data.
+    Meet,
     Listed,
     Data,
     Promote,
@@ -31,6 +34,9 @@ pub(super) enum Stage {
 impl Model {
     pub(super) fn stages(&self, action: &Action) -> Vec<Stage> {
         let mut stages = Self::of(action);
+        if matches!(action, Action::Authority(_)) && init_together::is_possible(&self.plan) {
+            stages.extend([Stage::Files(&KEYS), Stage::Files(&["pki/sa.pub"])]);
+        }
         let planned = action.node().and_then(|node| self.plan.node(node));
         if planned.is_some_and(|node| node.external_etcd) {
             let etcd = [Stage::Found, Stage::Listed, Stage::Data, Stage::Promote];
@@ -59,6 +65,26 @@ impl Model {
                 Stage::Promote,
             ],
             Action::Authority(_) => vec![Stage::Authority],
+            Action::InitTogether(node) => {
+                let mut stages = vec![
+                    Stage::Authority,
+                    Stage::Files(&KEYS),
+                    Stage::Files(&DERIVED),
+                    Stage::Files(&KUBECONFIGS),
+                    Stage::Files(&["kubelet.conf"]),
+                    Stage::Files(others),
+                    Stage::Meet,
+                    Stage::Files(etcd),
+                    Stage::Files(&[KUBELET]),
+                    Stage::Kubelet,
+                    Stage::Known,
+                    Stage::Marked,
+                ];
+                if node.as_str() == "m1" {
+                    stages.extend([Stage::Addons, Stage::Kubeconfig]);
+                }
+                stages
+            }
             Action::Init(_) => vec![
                 Stage::Files(&KEYS),
                 Stage::Files(&DERIVED),
@@ -125,8 +151,61 @@ impl Model {
         }
     }
 
+    /// The nodes whose kubeadm waits for a first quorum.
+    fn waiting(&self) -> Vec<NodeName> {
+        let state = self.state.borrow();
+        let waiting = state
+            .machines
+            .iter()
+            .filter(|(_, it)| it.busy.first() == Some(&Stage::Meet));
+        waiting.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether one more node would find a majority.
+    pub(super) fn can_meet(&self) -> bool {
+        let state = self.state.borrow();
+        let present = self.waiting().len()
+            + state
+                .machines
+                .values()
+                .filter_map(|it| self.runs(it, &state))
+                .count();
+        present >= self.plan.control_plane().count() / 2
+    }
+
+    /// Gives a node its data, and those that have waited for it their data and static pods.
+    fn meet(&self, node: &NodeName) -> Result<(), ReconcileError> {
+        if !self.can_meet() {
+            return Err(failed(node, "no first quorum"));
+        }
+        let mut state = self.state.borrow_mut();
+        if state.members.is_empty() {
+            for planned in self.plan.control_plane() {
+                state.last_id += 1;
+                let own = member(
+                    state.last_id,
+                    &planned.name,
+                    &etcd::peer_url(planned.address),
+                    false,
+                );
+                state.members.push(own);
+            }
+            state.cluster = state.last_id;
+        }
+        drop(state);
+        for other in self.waiting() {
+            self.stage(&other, Stage::Data)?;
+            self.stage(&other, Stage::Files(&STATIC_PODS))?;
+            self.machine(&other).busy.remove(0);
+        }
+        self.stage(node, Stage::Data)
+    }
+
     /// Applies one stage.
     pub(super) fn stage(&self, node: &NodeName, stage: Stage) -> Result<(), ReconcileError> {
+        if stage == Stage::Meet {
+            return self.meet(node);
+        }
         let planned = self.planned(node);
         let peer = etcd::peer_url(planned.address);
         let mut guard = self.state.borrow_mut();
@@ -182,7 +261,7 @@ impl Model {
             Stage::Found if machine.data.is_none() => {
                 self.founded(state, node);
             }
-            Stage::Found => {}
+            Stage::Found | Stage::Meet => {}
             Stage::Listed => {
                 needs(quorum, "no quorum")?;
                 let stable = state.named.configuration.is_some() || planned.role == NodeRole::Etcd;
