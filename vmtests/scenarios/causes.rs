@@ -117,6 +117,7 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
             "pkill -STOP -x kube-apiserver",
             "cause    m3: kube-apiserver is paused",
         ),
+        ("w2", "pkill -STOP -x kubelet", "w2: kubelet is paused"),
         (
             "w1",
             "systemctl stop kubelet containerd; pkill -KILL -x kube-proxy",

@@ -90,6 +90,8 @@ pub(super) struct StoppedUnit {
     pub(super) name: String,
     /// Whether it exits, as opposed to having been stopped.
     pub(super) has_failed: bool,
+    /// By SIGSTOP, which systemd does not notice.
+    pub(super) is_paused: bool,
     pub(super) last_error: Option<String>,
 }
 
@@ -320,6 +322,7 @@ fn unit(line: &str) -> Option<StoppedUnit> {
     Some(StoppedUnit {
         name,
         has_failed,
+        is_paused: state == "paused",
         last_error,
     })
 }

@@ -22,7 +22,11 @@ last_error() {
 
 for unit; do
 	state=$(systemctl show --property LoadState,ActiveState --value "$unit" | tr '\n' ' ')
-	case $state in 'loaded active '* | not-found*) ;; *) echo "unit=$unit ${state#* }$(last_error "$unit" .)" ;; esac
+	case $state in
+		'loaded active '*) ! grep -qs '^State:.T' "/proc/$(systemctl show --property MainPID --value "$unit")/status" || echo "unit=$unit paused" ;;
+		not-found*) ;;
+		*) echo "unit=$unit ${state#* }$(last_error "$unit" .)" ;;
+	esac
 done
 echo "report-error=$(last_error kubelet '(update|ensure) lease|node status|register node')"
 

@@ -168,6 +168,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().prints("w1", "unit=containerd inactive \nunit=kubelet activating E0105 1 run.go:72] no runtime"),
         new().prints("w1", r#"unit=kubelet activating E0105 03:00:31.38 18 run.go:72] "command failed" err="failed to run Kubelet: running with swap on is not supported""#),
         new().prints("w1", "unit=kubelet failed E0105 03:00:31.38 18 kubelet.go:1] something `new`"),
+        new().prints("w1", "unit=kubelet paused"),
         new().prints("m2", "process=kube-controller-manager T"),
         new().with(|it| assert!(guest(&mut it.observed, "m2").kubeadm.files.remove("manifests/etcd.yaml"))),
         new().exits("m2", "etcd", "Error", TORN),

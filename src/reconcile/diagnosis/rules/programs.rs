@@ -46,6 +46,13 @@ pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
         .filter(|_| it.node.role == NodeRole::LoadBalancer || it.has_joined())?;
     let (node, name) = (it.name(), &unit.name);
     Some(match (unit.has_failed, &unit.last_error) {
+        _ if unit.is_paused => Found::new(
+            format!("{name} is paused by SIGSTOP"),
+            format!(
+                "run {}",
+                it.ssh(&format!("systemctl kill --signal CONT {name}"))
+            ),
+        ),
         (false, _) => Found::new(format!("{name} has been stopped"), "run `regent up`"),
         (true, error) => error
             .as_ref()
