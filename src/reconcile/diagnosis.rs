@@ -61,6 +61,9 @@ pub struct Diagnosis {
     pub(crate) lasts: bool,
     #[serde(skip)]
     is_certain: bool,
+    /// Whether it names only the part that fails, and not why.
+    #[serde(skip)]
+    is_open: bool,
     #[serde(skip)]
     explains: rules::Explains,
 }

@@ -16,13 +16,13 @@ use crate::{ObserveTimeouts, ObservedState};
 const MAX_OF_NODE: usize = 3;
 const MAX_OF_ALL: usize = 9;
 
-/// One line for each difference. Nothing while every check passes, or if a cause is beyond doubt.
+/// One line for each difference. Nothing while every check passes, or if a cause has a known repair.
 pub async fn differences(
     site: &Site,
     observed: &ObservedState,
     diagnoses: &[Diagnosis],
 ) -> Vec<String> {
-    if observed.healthy() || diagnoses.iter().any(|it| it.lasts) {
+    if observed.healthy() || diagnoses.iter().any(|it| it.is_cause() && !it.is_open) {
         return Vec::new();
     }
     let limit = ObserveTimeouts::for_status(&site.plan).node;

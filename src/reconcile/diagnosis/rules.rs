@@ -44,6 +44,7 @@ struct Found {
     remedy: String,
     lasts: bool,
     is_certain: bool,
+    is_open: bool,
 }
 
 impl Found {
@@ -54,6 +55,7 @@ impl Found {
             remedy: remedy.into(),
             lasts: false,
             is_certain: true,
+            is_open: false,
         }
     }
 
@@ -62,6 +64,14 @@ impl Found {
         Self {
             is_certain: false,
             ..Self::new(problem, remedy)
+        }
+    }
+
+    /// Marks a finding that names only the part that fails, and not why.
+    fn open(self) -> Self {
+        Self {
+            is_open: true,
+            ..self
         }
     }
 
@@ -191,6 +201,7 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
                 remedy,
                 lasts,
                 is_certain,
+                is_open,
             },
         ) in found
         {
@@ -209,6 +220,7 @@ pub(crate) fn apply(plan: &Plan, observed: &ObservedState, evidence: &Evidence) 
                     remedy,
                     lasts,
                     is_certain,
+                    is_open,
                     explains: *explains,
                 }),
             }

@@ -171,6 +171,7 @@ pub(super) fn silent_member(it: &NodeFacts<'_>) -> Option<Found> {
             "its etcd member runs, but does not answer on port 2379",
             remedy,
         )
+        .open()
     })
 }
 
@@ -182,6 +183,7 @@ pub(super) fn cut_off_member(it: &NodeFacts<'_>) -> Option<Found> {
             "its etcd member runs, but does not hear the others' leader on port 2380",
             look_at_member(it),
         )
+        .open()
     })
 }
 

@@ -62,6 +62,7 @@ pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
                     format!("{name} exits{}", in_parentheses(error.as_deref())),
                     format!("read `regent logs {node} --unit {name}`"),
                 )
+                .open()
             }),
     })
 }
@@ -143,14 +144,16 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
                     in_parentheses(message.as_deref())
                 ),
                 format!("read {}", it.ssh(&format!("tail -n 50 {log}"))),
-            ),
+            )
+            .open(),
             None => Found::new(
                 format!(
                     "kubelet has not started {name}{}",
                     in_parentheses(kubelet.as_deref())
                 ),
                 format!("read `regent logs {} --unit kubelet`", it.name()),
-            ),
+            )
+            .open(),
         })
     };
     it.components().find_map(explain)
@@ -178,8 +181,11 @@ pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
             evidence.report_error.as_ref()?
         ),
     };
-    Some(Found::new(
-        problem,
-        format!("read `regent logs {} --unit kubelet`", it.name()),
-    ))
+    Some(
+        Found::new(
+            problem,
+            format!("read `regent logs {} --unit kubelet`", it.name()),
+        )
+        .open(),
+    )
 }
