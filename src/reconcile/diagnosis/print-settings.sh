@@ -6,8 +6,8 @@ of() { sed -n "s|^[[:space:]]*\(- \)\?\([^#[:space:]]\)|$1: \2|p"; }
 for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet /etc/kubernetes/manifests/* \
 	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
 	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
-	# Each member has the list of the time when it joined.
-	[ ! -f "$file" ] || grep -v -e '--initial-cluster=' "$file" | of "$file"
+	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
+	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | of "$file"
 done
 for file in /etc/kubernetes/kubelet.conf /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf; do
 	grep -s -e '^ *server: ' -e '^ *client-certificate: ' "$file" | of "$file"
