@@ -1,5 +1,6 @@
 //! Says where to look when a check fails and no rule knows why.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use regent_model::plan::Plan;
@@ -128,6 +129,10 @@ pub struct Lead {
 
 /// The leads for the failing checks that no cause explains, the deepest first.
 pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> Vec<Lead> {
+    let repairs = LazyCell::new(|| {
+        let actions = planner::next(plan, Some(plan), observed).actions;
+        actions.iter().any(|it| it.outcome() == Outcome::Changed)
+    });
     let open = PLACES
         .iter()
         .filter(|(kind, _)| !diagnoses.iter().any(|it| it.explains(plan, *kind)));
@@ -138,8 +143,6 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         let known = KUBELET_ERRORS.iter().filter(|(parts, _)| {
             *check == CheckKind::Kubelets && parts.iter().any(|it| problem.contains(it))
         });
-        let actions = planner::next(plan, Some(plan), observed).actions;
-        let repairs = actions.iter().any(|it| it.outcome() == Outcome::Changed);
         let up = repairs.then_some("`regent up --dry-run` has steps that may repair it");
         let steps = up
             .into_iter()
