@@ -367,7 +367,7 @@ pub struct NetworkPlan {
     /// The endpoint's name, if it is not the address with the API port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_called: Option<EndpointName>,
-    /// True in a twin whose bridge network replaces the cluster's own CNI plugin.
+    /// True in the twin of a cluster on servers. It replaces their CNI plugin, and what a backup says about their kubelets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stands_in: bool,
     /// True in the twin of a cluster whose pods do not use their node's API proxy, as with Calico.

@@ -26,9 +26,6 @@ pub enum NoTwin {
     /// Two nodes would have the same name.
     #[error("{0} would have the same name as another node")]
     SameName(NodeName),
-    /// No longer returned: the twin gives such a load balancer another address.
-    #[error("its load balancer, {0}, is outside the node network")]
-    Elsewhere(Ipv4Addr),
     /// An address outside the twin's network needs a free one in it.
     #[error("{1} has no free address to stand in for {0}")]
     NoAddress(Ipv4Addr, Ipv4Net),
@@ -100,9 +97,8 @@ pub fn twin_name(name: &str) -> Result<NodeName, NameError> {
 /// Replaces the external parts of a cluster on servers with parts that regent creates.
 fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let endpoint = plan.network.endpoint;
-    // kubeadm's objects in a backup name the repository, so they are replaced as for another CNI plugin.
-    let repository = twin.layout.image_repository.take();
-    twin.network.stands_in = !plan.network.cni.is_bridge() || repository.is_some();
+    twin.layout.image_repository = None;
+    twin.network.stands_in = true;
     (twin.network.pod_subnet_v6, twin.network.service_subnet_v6) = (None, None);
     (twin.network.cni, twin.network.endpoint_called) = (PodNetwork::Bridge, None);
     let mut names = BTreeSet::new();
@@ -243,6 +239,14 @@ mod tests {
         assert_eq!(twin.extra_args.api_server.keys().collect::<Vec<_>>(), ["v"]);
         // The gateway must not use a server's address.
         assert_eq!(twin.network.gateway.to_string(), "192.0.2.254");
+    }
+
+    /// Otherwise its kubelets would get the servers' configuration from a backup, and evict pods by the host's disk.
+    #[test]
+    fn a_twin_stands_in_for_servers_that_have_regents_own_network() {
+        let mut servers = planned(adopted);
+        servers.network.cni = PodNetwork::Bridge;
+        assert!(twin(&servers).unwrap().network.stands_in);
     }
 
     #[test]
