@@ -4,10 +4,10 @@
 //! ordinary one crashes at once.
 
 use std::fs;
-use std::io;
+use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -15,6 +15,7 @@ use regent_model::config::{Driver, DriverDecision};
 use regent_model::file::{self, ReadError, create_private_directory};
 use regent_model::plan::render::libvirt::Accelerator;
 use regent_model::program;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use super::facts;
@@ -182,7 +183,7 @@ impl QemuInstall {
     fn boot(&self, kernel: &Utf8Path, initrd: &Utf8Path) -> Result<(), String> {
         fs::File::open("/dev/kvm").map_err(|error| format!("cannot open /dev/kvm: {error}"))?;
         // `timeout` stops QEMU even if regent exits first.
-        let output = Command::new("timeout")
+        let qemu = Command::new("timeout")
             .args(["--signal=KILL", BOOT_TIMEOUT])
             .arg(&self.qemu)
             .args(["-accel", "kvm", "-machine", "q35"])
@@ -192,7 +193,11 @@ impl QemuInstall {
             .args(["-kernel", kernel.as_str(), "-initrd", initrd.as_str()])
             .args(["-append", "console=ttyS0 regent.probe panic=-1"])
             .stdin(Stdio::null())
-            .output()
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        let output = qemu
+            .and_then(run_until_kvm_fails)
             .map_err(|error| format!("cannot start QEMU: {error}"))?;
         verdict(&output)
             .map_err(|why| format!("/dev/kvm opens, but a test VM does not boot: {why}"))
@@ -212,6 +217,25 @@ impl Trial {
         create_private_directory(state)?;
         file::write_json(&state.join(TRIAL), self)
     }
+}
+
+/// Waits for QEMU, and ends it at KVM's first error. QEMU itself would only pause the guest.
+fn run_until_kvm_fails(mut qemu: Child) -> io::Result<Output> {
+    let (process, errors) = (Pid::from_child(&qemu), qemu.stderr.take());
+    std::thread::scope(|scope| {
+        let watcher = scope.spawn(move || {
+            let lines = errors.into_iter().flat_map(|it| BufReader::new(it).lines());
+            let lines = lines.map_while(Result::ok).inspect(|line| {
+                if line.starts_with("KVM") {
+                    let _ = kill_process(process, Signal::TERM);
+                }
+            });
+            Vec::from_iter(lines).join("\n").into_bytes()
+        });
+        let mut output = qemu.wait_with_output()?;
+        output.stderr = watcher.join().unwrap_or_default();
+        Ok(output)
+    })
 }
 
 /// Derives the test's result from QEMU's output and exit status.
@@ -298,6 +322,19 @@ mod tests {
         ] {
             assert_eq!(after(code, stdout, stderr).unwrap_err(), why);
         }
+    }
+
+    #[test]
+    fn an_error_of_kvm_ends_the_test_before_its_timeout() {
+        let qemu = Command::new("timeout")
+            .args(["--signal=KILL", "5", "sh", "-c"])
+            .arg("echo 'KVM internal error. Suberror: 1' >&2; exec sleep 60")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        let output = run_until_kvm_fails(qemu.unwrap()).unwrap();
+        let why = verdict(&output).unwrap_err();
+        assert_eq!(why, "its output was `KVM internal error. Suberror: 1`");
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl Session<'_> {
         let (state, store, events) = (self.state.clone(), self.store.clone(), self.events.clone());
         self.blocking(BUILD_INTERRUPTED, move || {
             let (kernel, initrd) = image::realise_kernel(&store, &events)?;
-            events.note("booting a small VM to test hardware virtualisation (first run only)");
+            events.note("booting a small VM to test hardware virtualisation");
             host_checks::try_guest(&state, &kernel, &initrd)?;
             Ok(())
         })?
