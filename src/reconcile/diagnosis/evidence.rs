@@ -88,11 +88,16 @@ impl Disk {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct StoppedUnit {
     pub(super) name: String,
-    /// Whether it exits, as opposed to having been stopped.
-    pub(super) has_failed: bool,
+    pub(super) state: UnitState,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum UnitState {
+    Stopped,
     /// By SIGSTOP, which systemd does not notice.
-    pub(super) is_paused: bool,
-    pub(super) last_error: Option<String>,
+    Paused,
+    /// It exits, with this last error.
+    Failed(Option<String>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -317,14 +322,13 @@ fn named(line: &str) -> Option<(String, &str, Option<String>)> {
 
 fn unit(line: &str) -> Option<StoppedUnit> {
     let (name, state, last_error) = named(line)?;
-    // systemd calls a unit activating while it waits to restart it.
-    let has_failed = matches!(state, "failed" | "activating");
-    Some(StoppedUnit {
-        name,
-        has_failed,
-        is_paused: state == "paused",
-        last_error,
-    })
+    let state = match state {
+        "paused" => UnitState::Paused,
+        // systemd calls a unit activating while it waits to restart it.
+        "failed" | "activating" => UnitState::Failed(last_error),
+        _ => UnitState::Stopped,
+    };
+    Some(StoppedUnit { name, state })
 }
 
 fn component(line: &str) -> Option<Component> {

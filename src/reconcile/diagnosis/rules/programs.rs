@@ -4,7 +4,7 @@ use regent_model::plan::NodeRole;
 
 use super::Found;
 use super::node::{NodeFacts, recent_exit};
-use crate::diagnosis::evidence::{Component, Exit, Process, quote};
+use crate::diagnosis::evidence::{Component, Exit, Process, UnitState, quote};
 use crate::diagnosis::messages::{Repair, recognise};
 
 /// No longer than the pause between two diagnoses of a wait, so that only one of them counts an exit.
@@ -45,16 +45,16 @@ pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
         .first()
         .filter(|_| it.node.role == NodeRole::LoadBalancer || it.has_joined())?;
     let (node, name) = (it.name(), &unit.name);
-    Some(match (unit.has_failed, &unit.last_error) {
-        _ if unit.is_paused => Found::new(
+    Some(match &unit.state {
+        UnitState::Paused => Found::new(
             format!("{name} is paused by SIGSTOP"),
             format!(
                 "run {}",
                 it.ssh(&format!("systemctl kill --signal CONT {name}"))
             ),
         ),
-        (false, _) => Found::new(format!("{name} has been stopped"), "run `regent up`"),
-        (true, error) => error
+        UnitState::Stopped => Found::new(format!("{name} has been stopped"), "run `regent up`"),
+        UnitState::Failed(error) => error
             .as_ref()
             .and_then(|error| it.known_error(name, error))
             .unwrap_or_else(|| {
