@@ -60,12 +60,24 @@ pub fn a_lost_quorum_is_restored(lab: &Lab) -> Result {
     lab.deploy(APP)
 }
 
-/// Two of three members have corrupt data although their nodes are reachable.
+/// Requires a refusal before the 75 s that a slow member gets.
+fn refuses_promptly(lab: &Lab, line: &str, words: &[&str]) -> Result {
+    let began = Instant::now();
+    lab.refuses(line, FAILED, words)?;
+    let waited = began.elapsed();
+    expect(
+        waited.as_secs() < 75,
+        format_args!("a prompt refusal, not after {waited:?}"),
+    )
+}
+
+/// Two of three members have corrupt data although their nodes are reachable. Their API servers still run, and answer nothing.
 fn corrupt_members_are_set_aside(lab: &Lab) -> Result {
     let revision = write(lab, "between")?;
     let corrupt = "systemctl stop kubelet; pkill -KILL -x etcd; for log in /var/lib/etcd/member/wal/*.wal; do echo spoilt >$log; done";
     lab.ssh("m2", corrupt)?;
     lab.ssh("m3", corrupt)?;
+    refuses_promptly(lab, "restore", &["--accept-data-loss m2,m3"])?;
     let survivor = &restore_without(lab, "m2,m3", "between", revision)?["survivor"];
     expect(
         survivor["node"] == "m1" && survivor["revision"].as_u64() >= Some(revision),
@@ -109,14 +121,7 @@ pub fn the_only_sound_database_is_kept(lab: &Lab) -> Result {
         "restore --dry-run",
         "restore --accept-data-loss m2,m3",
     ] {
-        let began = Instant::now();
-        lab.refuses(line, FAILED, &words)?;
-        // A member that is only slow gets 75 s.
-        let waited = began.elapsed();
-        expect(
-            waited.as_secs() < 75,
-            format_args!("a prompt refusal, not after {waited:?}"),
-        )?;
+        refuses_promptly(lab, line, &words)?;
     }
     let restored = restore_without(lab, "m1,m2", "before-the-tear", revision)?;
     equal(restored["survivor"]["node"].as_str(), Some("m3"))

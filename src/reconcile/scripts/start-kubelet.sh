@@ -9,4 +9,9 @@ if openssl x509 -noout -checkend 0 -in $pem >/dev/null 2>&1 && [ -s /etc/kuberne
 fi
 systemctl enable --quiet containerd kubelet
 systemctl start containerd
+# An API server whose only etcd member is down answers nothing, and kubelet would wait minutes for it before it started that member.
+if grep -Eqs -e '--etcd-servers=https://127\.0\.0\.1:[0-9]+$' /etc/kubernetes/manifests/kube-apiserver.yaml &&
+	[ -e /etc/kubernetes/manifests/etcd.yaml ] && ! pgrep -x --ns $$ --nslist net etcd >/dev/null; then
+	pkill -KILL -x --ns $$ --nslist net kube-apiserver || true
+fi
 systemctl restart kubelet
