@@ -53,10 +53,11 @@ pub fn a_full_disk_is_announced_and_named(lab: &Lab) -> Result {
         fallocate -l $(($(df --output=avail -B 1 /var/lib/etcd | tail -n 1) - 100000000)) /var/lib/etcd/ballast"
     ))?;
     lab.is_healthy()?;
-    contains(
-        lab.run("status")?,
-        "warning  m2: etcd's disk (/var/lib/etcd) has 15 % free",
-    )?;
+    // The other nodes share the line if the host's disk is just as full.
+    let status = lab.run("status")?;
+    let mut lines = status.lines();
+    let warning = lines.find(|it| it.contains(": etcd's disk (/var/lib/etcd) has 15 % free"));
+    contains_all(warning.ok_or(status.clone())?, &["warning ", " m2"])?;
     lab.ssh("m2", &format!("{STOP_ETCD}; cat /dev/zero >/var/lib/etcd/rest || true; rm /var/lib/etcd/member/wal/*.tmp; cat /dev/zero >>/var/lib/etcd/rest || true; systemctl start kubelet"))?;
     let line = finding(lab, &["cause ", "m2: etcd's disk (/var/lib/etcd) is full"])?;
     contains(lab.refuses("doctor --cluster", 1, &[])?, "etcd's disk")?;
