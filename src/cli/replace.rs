@@ -13,7 +13,8 @@ use regent_ops::replace;
 
 /// Recreate a node with an empty disk
 ///
-/// Drains the node, deletes it with its disk, and joins a new one of the same name.
+/// Drains the node, deletes it with its disk, and joins a new one of the same name. On a server, regent installs Kubernetes again,
+/// and the server's other files stay.
 ///
 /// The preflight runs first, and refuses if the node holds user data or could not be drained or rejoined. A control-plane
 /// node is deleted only if etcd has a quorum without it. For a node that is only off, or has lost its disk, `regent up` is enough.

@@ -168,8 +168,8 @@ section! {
     /// How `regent up` upgrades a running cluster to another Kubernetes version.
     UpgradeSpec::defaults() {
         /// `replace` recreates the nodes one at a time, which also updates containerd and Debian. You can roll back
-        /// until the last node is replaced; for an upgrade to 1.37, until the last control-plane node is. `in-place`
-        /// runs `kubeadm upgrade` on one node at a time and keeps disks and etcd members. Use it for a single
+        /// until the last node is replaced; for an upgrade to 1.34 or 1.37, until the last control-plane node is. `in-place`
+        /// upgrades one node at a time with kubeadm, and keeps disks and etcd members. Use it for a single
         /// control-plane node. A cluster with host nodes or adopted nodes is always upgraded in place.
         strategy "strategy": UpgradeStrategy = UpgradeStrategy::default(), word();
     }
@@ -384,10 +384,10 @@ pub(super) const fn range(address: [u8; 4], prefix: u8) -> Ipv4Net {
 section! {
     /// The hypervisor that runs a lab's nodes.
     HypervisorSpec::defaults() {
-        /// The kind of lab node: `lxc` for system containers, `qemu` for virtual machines. `auto` tests once whether
+        /// The kind of lab node: `lxc` for system containers, `qemu` for virtual machines. `auto` tests whether
         /// hardware virtualisation works, and uses `qemu` if it does. Without hardware virtualisation `qemu` emulates
         /// the CPU, which is at least ten times slower: several control-plane nodes then need `slowdown`. `auto` also
-        /// uses `lxc` if the host has too little memory for virtual machines.
+        /// uses `lxc` if the host has too little memory for virtual machines, or the file has `mounts`.
         driver "driver": DriverChoice = DriverChoice::Auto, word();
         /// Emulates the virtual machines, and runs their clocks this many times slower, so that Kubernetes' and etcd's
         /// timeouts fit an emulated CPU. regent's own timeouts and measurements follow. Two cores carry three
@@ -419,7 +419,7 @@ section! {
         /// The age public key that backups are encrypted to, as printed by `age-keygen` (Debian package `age`). Setting
         /// it enables backups.
         recipient "recipient": Option<Recipient> = None, optional_word(), omit "Option::is_none";
-        /// The interval between backups. Each control-plane node takes its own, without needing regent.
+        /// The interval between backups. Each control-plane node that regent installed takes its own, without needing regent.
         every "every": Period = Period::hours(6), word();
         /// The number of backups that each control-plane node keeps.
         keep "keep": u8 = 14, whole_number(1..=u8::MAX);
