@@ -174,7 +174,10 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
     })?;
     let unusual = Vec::from_iter(status.lines().filter(|line| line.starts_with("unusual")));
     expect(
-        unusual == [format!("unusual  only w1 has {FILE}: enableServer: false")],
+        unusual
+            == [format!(
+                "unusual  only w1 has a line in {FILE}: enableServer: false"
+            )],
         &status,
     )?;
     contains(

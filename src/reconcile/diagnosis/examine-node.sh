@@ -14,9 +14,10 @@ for directory in "$REGENT_ETCD_DATA" /var/lib/containerd /var/lib/kubelet /var/l
 	echo "disk=${options%%,*} $(df --block-size=1 --output=size,avail,itotal,iavail "$directory" | tail -n 1) $directory"
 done
 
-# Prints the last error of a unit's own process, and not that of systemd.
+# Prints the last error of a unit's own process, and not that of systemd. Usage: last_error UNIT PATTERN [SECONDS]
+# A running kubelet repeats an error while it holds, so one that is older than SECONDS is over.
 last_error() {
-	journalctl --quiet --output cat --lines 200 "_SYSTEMD_UNIT=$1.service" |
+	journalctl --quiet --output cat --lines 200 ${3:+"--since=-$3s"} "_SYSTEMD_UNIT=$1.service" |
 		grep -E -e '^[EF][0-9]{4} ' -e 'level=(error|fatal)' -e '^(containerd|Error|panic): ' -e '\[ALERT\]' | grep -E -e "$2" | tail -n 1 | cut -c -2000
 }
 
@@ -28,7 +29,7 @@ for unit; do
 		*) echo "unit=$unit ${state#* }$(last_error "$unit" .)" ;;
 	esac
 done
-echo "report-error=$(last_error kubelet '(update|ensure) lease|node status|register node')"
+echo "report-error=$(last_error kubelet '(update|ensure) lease|node status|register node' 20)"
 
 root=$(sed -n "s/^root *= *[\"']\(.*\)[\"'].*/\1/p" /etc/containerd/config.toml 2>/dev/null)
 for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
@@ -37,7 +38,7 @@ for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 	if pid=$(pgrep --newest -x --ns $$ --nslist net "$(printf %.15s "$component")"); then
 		echo "process=$component $(sed -n 's/^State:[[:space:]]*\(.\).*/\1/p' "/proc/$pid/status")"
 	else
-		echo "process=$component none $(last_error kubelet "$component")"
+		echo "process=$component none $(last_error kubelet "$component" 90)"
 	fi
 	for log in /var/log/containers/*_kube-system_"$component"-*.log; do
 		id=${log##*-}

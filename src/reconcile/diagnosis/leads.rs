@@ -65,14 +65,14 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::KubeProxy,
         &[
             "`regent kubectl --namespace kube-system describe daemonset kube-proxy` says on which nodes it may run",
-            "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-proxy --prefix` has its errors",
+            "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-proxy --prefix --tail 30` has its errors",
             WARNINGS,
         ],
     ),
     (
         CheckKind::Dns,
         &[
-            "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-dns --prefix` has CoreDNS's errors",
+            "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-dns --prefix --tail 30` has CoreDNS's errors",
             "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
             WARNINGS,
         ],
@@ -81,7 +81,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::PodNetwork,
         &[
-            "`regent ssh NODE 'ip route; ip link'` shows the routes to pods at either end",
+            "`regent ssh NODE 'ip route; ip link'` shows a node's routes to pods",
             "`regent ssh NODE 'nft list ruleset'` shows the firewall, which must pass the pods' traffic or their tunnel's",
         ],
     ),
@@ -89,7 +89,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::Services,
         &[
             "`regent kubectl --namespace kube-system describe service/kube-dns configmap/coredns` shows the Service's endpoints and CoreDNS's configuration",
-            "`regent kubectl --namespace kube-system logs --selector 'k8s-app in (kube-dns, kube-proxy)' --prefix` has the errors of CoreDNS and kube-proxy",
+            "`regent kubectl --namespace kube-system logs --selector 'k8s-app in (kube-dns, kube-proxy)' --prefix --tail 30` has the errors of CoreDNS and kube-proxy",
             "`regent ssh NODE 'ip route; nft list ruleset'` shows a node's routes and rules",
         ],
     ),

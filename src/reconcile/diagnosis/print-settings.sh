@@ -7,10 +7,10 @@ for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc
 	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
 	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
 	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
-	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | of "$file"
+	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | of "a line in $file"
 done
 for file in /etc/kubernetes/kubelet.conf /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf; do
-	grep -s -e '^ *server: ' -e '^ *client-certificate: ' "$file" | of "$file"
+	grep -s -e '^ *server: ' -e '^ *client-certificate: ' "$file" | of "a line in $file"
 done
 for file in ca.crt front-proxy-ca.crt etcd/ca.crt sa.pub; do
 	cksum <"$REGENT_PKI/$file" | of "checksum of $REGENT_PKI/$file"
@@ -28,6 +28,8 @@ ip -4 neighbour show nud permanent | of 'fixed neighbour'
 tc qdisc 2>/dev/null | others | grep -v ' noqueue ' | of 'traffic control'
 iptables-save 2>/dev/null | sed 's/ \[[0-9:]*\]$//' | grep -E '^-A |^:[A-Z]* DROP' | grep -v -E 'KUBE-|CNI-|cali-|CILIUM' | of iptables
 nft list tables 2>/dev/null | while read -r _ family table; do
+	# regent's own reactions to a failure are never its cause.
+	case $table in regent-step-aside | regent-etcd-starts) continue ;; esac
 	echo "nftables: table $family $table"
 	# iptables-save has shown its own tables.
 	case $family.$table in ip*.kube-proxy | ip*.cni* | ip*.filter | ip*.nat | ip*.mangle | ip*.raw) continue ;; esac

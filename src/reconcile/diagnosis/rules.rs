@@ -96,7 +96,7 @@ pub(super) enum Explains {
     Nothing,
     /// Those of the system's pods and their network.
     Pods,
-    /// Those too that need a working kubelet.
+    /// Those too that need every Node to be ready. The check of the kubelets asks only those that are.
     Nodes,
     All,
 }
@@ -109,10 +109,13 @@ impl Explains {
             Check::Dns | Check::KubeProxy | Check::PodNetwork | Check::Services | Check::Addons => {
                 self != Nothing
             }
-            Check::Nodes | Check::Controllers | Check::Kubelets => matches!(self, Nodes | All),
-            Check::Domains | Check::LoadBalancer | Check::Etcd | Check::Api | Check::ApiServers => {
-                self == All
-            }
+            Check::Nodes | Check::Controllers => matches!(self, Nodes | All),
+            Check::Domains
+            | Check::LoadBalancer
+            | Check::Etcd
+            | Check::Api
+            | Check::ApiServers
+            | Check::Kubelets => self == All,
         }
     }
 }

@@ -363,6 +363,16 @@ fn a_cause_on_a_worker_hides_no_failure_of_the_control_plane() {
     assert_eq!(explained, [true, false, false]);
 }
 
+/// That check leaves out the Nodes that are not ready.
+#[test]
+fn an_unready_node_hides_no_failure_to_reach_kubelets() {
+    let case = Case::new().with_unready_node("KubeletNotReady", "PLEG is not healthy");
+    let found = case.while_failing();
+    let explained =
+        [CheckKind::Nodes, CheckKind::Kubelets].map(|it| found[0].explains(&Case::new().plan, it));
+    assert_eq!(explained, [true, false]);
+}
+
 #[test]
 fn a_wait_ends_at_the_second_sight_of_a_lasting_cause() {
     let found = |lacks_endpoint| {
