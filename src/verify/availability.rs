@@ -364,7 +364,7 @@ fn etcd(cluster: &ObservedCluster) -> State {
                     "; no further member can fail"
                 }
             ),
-            "run `kubectl logs -n kube-system` on that pod to see why",
+            "check its Node first, since no pod counts as ready on an unready one; then run `kubectl logs -n kube-system` on that pod",
         ),
     }
 }

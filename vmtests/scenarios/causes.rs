@@ -58,7 +58,14 @@ pub fn a_full_disk_is_announced_and_named(lab: &Lab) -> Result {
     let mut lines = status.lines();
     let warning = lines.find(|it| it.contains(": etcd's disk (/var/lib/etcd) has 15 % free"));
     contains_all(warning.ok_or(status.clone())?, &["warning ", " m2"])?;
-    lab.ssh("m2", &format!("{STOP_ETCD}; cat /dev/zero >/var/lib/etcd/rest || true; rm /var/lib/etcd/member/wal/*.tmp; cat /dev/zero >>/var/lib/etcd/rest || true; systemctl start kubelet"))?;
+    lab.ssh("m2", &format!("{STOP_ETCD}; cat /dev/zero >/var/lib/etcd/rest || true; rm /var/lib/etcd/member/wal/*.tmp; cat /dev/zero >>/var/lib/etcd/rest || true"))?;
+    // etcd runs on a full disk until its database has to grow.
+    eventually(|| {
+        lab.shell("head -c 900000 /dev/zero | tr '\\0' x >growth; for number in $(seq 12); do
+            regent kubectl create configmap growth-$number --from-file growth --dry-run=client --output yaml | regent kubectl apply --server-side --filename -
+        done")
+    })?;
+    lab.ssh("m2", "systemctl start kubelet")?;
     let line = finding(lab, &["cause ", "m2: etcd's disk (/var/lib/etcd) is full"])?;
     contains(lab.refuses("doctor --cluster", 1, &[])?, "etcd's disk")?;
     paste(lab, &line)
@@ -128,6 +135,11 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
             "w1",
             "rm /etc/cni/net.d/*.conflist",
             "w1: changed or deleted since regent wrote it: /etc/cni/net.d/",
+        ),
+        (
+            "m1",
+            "kubectl --kubeconfig /etc/kubernetes/admin.conf delete node w1",
+            "cause    w1: kubelet runs, but the cluster has no Node",
         ),
         // No check fails unless a pod of the cluster's own runs there.
         (

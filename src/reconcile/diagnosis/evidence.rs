@@ -56,6 +56,8 @@ pub(super) struct NodeEvidence {
     pub(super) components: Vec<Component>,
     /// Kubelet's last error about its Node or its Lease.
     pub(super) report_error: Option<String>,
+    /// The components whose manifests have changed in the last two minutes.
+    pub(super) edited: Vec<String>,
     /// The mean time for which etcd has waited for its disk since its start.
     pub(super) fsync_seconds: Option<f64>,
     /// The mount point of the backups' directory, if that exists.
@@ -276,6 +278,7 @@ pub(super) fn parse(text: &str, asked: Timestamp) -> NodeEvidence {
         units: all("unit").filter_map(unit).collect(),
         components,
         report_error: all("report-error").find_map(quote_log),
+        edited: all("edited").map(str::to_owned).collect(),
         fsync_seconds: number("fsync-sum")
             .zip(fsyncs)
             .map(|(sum, count)| sum / count),

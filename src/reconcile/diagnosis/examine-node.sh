@@ -38,8 +38,10 @@ for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 	if pid=$(pgrep --newest -x --ns $$ --nslist net "$(printf %.15s "$component")"); then
 		echo "process=$component $(sed -n 's/^State:[[:space:]]*\(.\).*/\1/p' "/proc/$pid/status")"
 	else
-		echo "process=$component none $(last_error kubelet "$component" 90)"
+		# Kubelet's other errors that name it only follow from its absence.
+		echo "process=$component none $(last_error kubelet "(Error syncing pod|process manifest|admit pod).*$component" 90)"
 	fi
+	[ -z "$(find "/etc/kubernetes/manifests/$component.yaml" -cmin -2)" ] || echo "edited=$component"
 	for log in /var/log/containers/*_kube-system_"$component"-*.log; do
 		id=${log##*-}
 		status=$(cat "${root:-/var/lib/containerd}/io.containerd.grpc.v1.cri/containers/${id%.log}/status" 2>/dev/null) || continue

@@ -35,7 +35,6 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::LoadBalancer,
         &[
             "`regent logs NODE --unit haproxy` says why a load balancer leaves a server out",
-            "`regent logs NODE --unit keepalived` says which one should hold the address; two in the state MASTER do not hear each other's VRRP (IP protocol 112)",
             "`regent ssh NODE 'ip address; ip route; nft list ruleset'` shows the network at either end",
         ],
     ),
@@ -73,6 +72,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::Dns,
         &[
             "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-dns --prefix --tail 30` has CoreDNS's errors",
+            "`regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns --output wide` shows on which nodes it fails; if on one only, look at that node's network and runtime",
             "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
             WARNINGS,
         ],
@@ -99,21 +99,30 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     ),
 ];
 
-/// Where to look first for a failure of [`CheckKind::Kubelets`], by parts of its error.
-const KUBELET_ERRORS: [(&[&str], &str); 4] = [
+/// Where to look first for a check's failure, by parts of its error.
+const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 5] = [
     (
+        CheckKind::LoadBalancer,
+        &["holds the endpoint"],
+        "`regent logs NODE --unit keepalived` says which one should hold the address; two in the state MASTER do not hear each other's VRRP (IP protocol 112)",
+    ),
+    (
+        CheckKind::Kubelets,
         &["refused", "timed out", "no route"],
         "`regent ssh NODE 'ss -ltn sport 10250; ip neighbour; nft list ruleset'` shows where its kubelet listens, its neighbours and its firewall",
     ),
     (
+        CheckKind::Kubelets,
         &["tls:", "x509"],
         "`regent kubectl get csr` shows whether a kubelet's serving certificate waits for approval",
     ),
     (
+        CheckKind::Kubelets,
         &["Unauthorized"],
         "the CA in kubelet's `clientCAFile` must have issued the API server's `--kubelet-client-certificate`",
     ),
     (
+        CheckKind::Kubelets,
         &["Forbidden"],
         "`regent kubectl describe clusterrolebinding kubeadm:apiserver-kubelet-client` shows whom kubelets admit",
     ),
@@ -123,7 +132,7 @@ const KUBELET_ERRORS: [(&[&str], &str); 4] = [
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Lead {
     pub check: CheckKind,
-    /// Commands are in backticks. If the check names several nodes, `NODE` stands for any of them.
+    /// Commands are in backticks. If the check names no node, `NODE` stands for any.
     pub steps: Vec<String>,
 }
 
@@ -139,14 +148,14 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
     let leads = open.filter_map(|(check, places)| {
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
         let problem = results.find_map(|it| it.problem.as_ref())?;
-        let node = only_node(plan, problem).unwrap_or("NODE");
-        let known = KUBELET_ERRORS.iter().filter(|(parts, _)| {
-            *check == CheckKind::Kubelets && parts.iter().any(|it| problem.contains(it))
+        let node = node_of(plan, problem).unwrap_or("NODE");
+        let known = KNOWN_ERRORS.iter().filter(|(kind, parts, _)| {
+            kind == check && parts.iter().any(|it| problem.contains(it))
         });
         let up = repairs.then_some("`regent up --dry-run` has steps that may repair it");
         let steps = up
             .into_iter()
-            .chain(known.map(|it| it.1))
+            .chain(known.map(|it| it.2))
             .chain(places.iter().copied());
         Some(Lead {
             check: *check,
@@ -156,15 +165,17 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
     leads.collect()
 }
 
-/// The node that a problem singles out. Of requests through some nodes to others, it is the end that has only one.
-fn only_node<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
+/// The node that a problem singles out, or else its first. Of requests through some nodes to others, it is the end that has only one.
+fn node_of<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
     let plan = plan.indexed();
+    let named = |text: &'a str| {
+        let words = text.split([' ', ',', ':', ';']);
+        words.filter(|word| plan.named(word).is_some())
+    };
     let mut single = problem.split(" for pods on ").filter_map(|part| {
-        let names = BTreeSet::from_iter(
-            part.split([' ', ',', ':', ';'])
-                .filter(|word| plan.named(word).is_some()),
-        );
+        let names = BTreeSet::from_iter(named(part));
         names.first().copied().filter(|_| names.len() == 1)
     });
-    single.next().filter(|_| single.next().is_none())
+    let only = single.next().filter(|_| single.next().is_none());
+    only.or_else(|| named(problem).next())
 }

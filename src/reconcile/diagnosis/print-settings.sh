@@ -21,6 +21,7 @@ find /opt/cni/bin /etc/cni/net.d "$REGENT_PKI" -type f \( -empty -printf '%p, em
 others() { grep -v -E 'veth|cali|lxc|cni0|proto keepalived'; }
 ip -4 -oneline address | others | awk '{ print $4, "on", $2 }' | of address
 ip -oneline link | others | sed 's/^[0-9]*: \([^:@]*\)[^ ]* [^ ]* \(mtu [0-9]*\).* \(state [A-Z]*\).*/\1 \2 \3/' | of link
+ip -oneline link | grep ' veth' | grep -q -v ' master ' && echo "link: a pod's veth that is on no bridge"
 ip -4 route | others | of route
 ip -4 route | grep -c ' via ' | of 'routes with a gateway'
 ip -4 rule | tr '\t' ' ' | of 'routing rule'

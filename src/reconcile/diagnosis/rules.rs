@@ -152,6 +152,7 @@ const RULES: &[(&str, Explains, Test)] = &[
         OfNode(node::changed_files_of_failing_node),
     ),
     ("node-pressure", Nodes, OfNode(resources::pressure)),
+    ("node-missing", Nodes, OfNode(programs::missing_node)),
     ("node-not-ready", Nodes, OfNode(programs::unready_kubelet)),
     ("pod-refused", Pods, OfCluster(cluster::refused_pod)),
     ("pod-failing", Pods, OfCluster(cluster::failing_pod)),

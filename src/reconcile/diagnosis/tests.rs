@@ -176,6 +176,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().exits("m2", "kube-apiserver", "Error", "Error: listen tcp 0.0.0.0:6443: bind: address already in use"),
         new().exits("m2", "kube-scheduler", "Error", "Error: something new"),
         new().prints("m2", "process=etcd none E0105 03:00:31.38 18 pod_workers.go:1] cannot pull the image"),
+        new().prints("m2", "process=kube-apiserver none \nedited=kube-apiserver"),
         new().with(|it| it.member("m2").leader = 0),
         new().with_unready_node("NodeStatusUnknown", "").prints("m2", "report-error=timeout").with(|it| drop(it.observed.etcd.statuses.remove(&name("m2")))),
         new().prints("w1", "forwarding=0"),
@@ -185,6 +186,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with(|it| it.evidence.webhook = webhook(true)),
         new().prints("m2", "disk=rw 252000000000 36000000000 0 0 /var/lib/containerd").with(|it| it.node("m2").conditions.push("DiskPressure".into())),
         new().with(|it| it.node("m2").conditions.push("MemoryPressure".into())),
+        new().prints("w1", "").with_failing_pod("Unschedulable: 0/4 nodes are available").with(|it| api(&mut it.observed).nodes.retain(|node| node.name != "w1")),
         new().with_unready_node("KubeletNotReady", "PLEG is not healthy"),
         new().with_unready_node("NodeStatusUnknown", "Kubelet stopped posting node status.").prints("m2", r#"report-error=E0105 03:00:31.38 18 controller.go:251] "Failed to update lease" err="Unauthorized""#),
         new().with_unready_node("KubeletNotReady", "").with_failing_pod("Unschedulable: 0/5 nodes are available").with(|it| drop(guest(&mut it.observed, "m2").files.insert("/etc/cni/net.d/10-regent.conflist".into(), String::new()))),
@@ -269,6 +271,14 @@ fn what_needs_an_unusable_api_server_is_no_cause() {
 fn a_pod_that_waits_for_its_predecessor_is_no_cause() {
     let case = Case::new().with_failing_pod("Unschedulable: 0/5 nodes are available");
     let case = case.with(|it| api(&mut it.observed).dns_pods[0].terminating = true);
+    assert_eq!(case.while_failing(), []);
+}
+
+#[test]
+fn coredns_is_no_cause_while_kube_proxy_fails() {
+    let missing = CheckKind::KubeProxy.result(Some("not seen running: w1".into()));
+    let case = Case::new().with_failing_pod("CrashLoopBackOff");
+    let case = case.with(|it| it.observed.checks.push(missing));
     assert_eq!(case.while_failing(), []);
 }
 

@@ -89,24 +89,21 @@ pub(super) fn refused_pod(facts: &Facts<'_>) -> Option<Found> {
     ))
 }
 
-/// kube-proxy comes first, because CoreDNS needs it. While a Node or an API server is not ready, a pod's trouble may only follow from that.
+/// CoreDNS needs kube-proxy, and both need every Node and API server. While one of those fails, a pod's trouble may only follow from that.
 pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
-    let api = facts
-        .observed
-        .api
-        .observation()
-        .filter(|api| api.nodes.iter().all(|node| node.ready) && !facts.lacks_api_server())?;
+    let mut planned = facts.plan.nodes.iter().filter(|node| node.joins());
+    let has_all = planned.all(|node| facts.api_nodes.contains_key(node.name.as_str()));
+    let api = facts.observed.api.observation().filter(|api| {
+        has_all && api.nodes.iter().all(|node| node.ready) && !facts.lacks_api_server()
+    })?;
     // A new CoreDNS pod cannot be scheduled until the one that it replaces is gone.
     let is_replacing = api.dns_pods.iter().any(|pod| pod.terminating);
     let of_checks = [
         (CheckKind::KubeProxy, &api.proxy_pods),
         (CheckKind::Dns, &api.dns_pods),
     ];
-    let mut pods = of_checks
-        .into_iter()
-        .filter(|(kind, _)| facts.fails(*kind))
-        .flat_map(|(_, pods)| pods);
-    let (pod, obstacle) = pods.find_map(|pod| {
+    let (_, pods) = of_checks.into_iter().find(|(kind, _)| facts.fails(*kind))?;
+    let (pod, obstacle) = pods.iter().find_map(|pod| {
         let obstacle = pod.obstacle.as_ref()?;
         (!is_replacing || !obstacle.starts_with("Unschedulable")).then_some((pod, obstacle))
     })?;

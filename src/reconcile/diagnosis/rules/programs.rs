@@ -135,7 +135,13 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
             }
             _ => is_api_ready && !observed.etcd.is_full(),
         };
+        let is_replaced = it.evidence?.edited.contains(name) && messages == [None, None];
         is_own_fault.then(|| match exit {
+            _ if is_replaced => Found::new(
+                format!("{name} is down, and its manifest has changed in the last two minutes"),
+                "kubelet takes up to a minute to start it again; if a check still fails then, suspect that change",
+            )
+            .open(),
             Some(Exit {
                 code, message, log, ..
             }) => Found::new(
@@ -157,6 +163,24 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
         })
     };
     it.components().find_map(explain)
+}
+
+/// Kubelet registers its Node only when it starts.
+pub(super) fn missing_node(it: &NodeFacts<'_>) -> Option<Found> {
+    let is_missing = it.node.joins()
+        && it.guest?.kubelet
+        && it.has_joined()
+        && it.all.observed.api.observation().is_some()
+        && it.in_api().is_none()
+        && !it.all.lacks_api_server();
+    let error = in_parentheses(it.evidence?.report_error.as_deref());
+    is_missing.then(|| {
+        Found::new(
+            format!("kubelet runs, but the cluster has no Node of that name{error}"),
+            "`regent up` restarts kubelet, which registers a deleted Node again",
+        )
+        .open()
+    })
 }
 
 /// A missing CNI plugin is left to the health check, which names it.
