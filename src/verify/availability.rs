@@ -330,6 +330,11 @@ fn etcd(cluster: &ObservedCluster) -> State {
         };
     }
     let unready = cluster.members.iter().filter(|member| !member.ready);
+    // No pod counts as ready while its kubelet does not report.
+    let are_unreported = unready.clone().all(|member| {
+        let mut nodes = cluster.nodes.iter();
+        nodes.any(|node| !node.ready && member.node.as_ref() == Some(&node.name))
+    });
     let unready: Vec<_> = unready.map(|member| member.name.as_str()).collect();
     let (all, needed) = (cluster.members.len(), cluster.members.len() / 2 + 1);
     let ready = all - unready.len();
@@ -354,6 +359,13 @@ fn etcd(cluster: &ObservedCluster) -> State {
             },
             "use three control-plane nodes, which tolerate one failure",
         ),
+        (false, _) if are_unreported => missing(
+            format!(
+                "the state of {} is unknown, because its Node is not ready; other ready members: {ready}, quorum: {needed}",
+                unready.join(", ")
+            ),
+            "etcd may still run there; repair that Node before you take another member down",
+        ),
         (false, spare) => missing(
             format!(
                 "{} is not ready; ready members: {ready}, quorum: {needed}{}",
@@ -364,7 +376,7 @@ fn etcd(cluster: &ObservedCluster) -> State {
                     "; no further member can fail"
                 }
             ),
-            "check its Node first, since no pod counts as ready on an unready one; then run `kubectl logs -n kube-system` on that pod",
+            "run `kubectl logs -n kube-system` on that pod to see why",
         ),
     }
 }

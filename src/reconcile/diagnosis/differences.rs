@@ -63,20 +63,25 @@ pub(super) fn compare(plan: &Plan, settings: &[(&NodePlan, String)]) -> Vec<Stri
             .or_default()
             .push((*node, lines));
     }
+    let holders_of = |key: &str| {
+        let nodes = groups.values().flatten();
+        nodes.filter(|(_, lines)| lines.contains_key(key)).count()
+    };
     let mut found = Vec::new();
     for group in groups.values().filter(|group| group.len() > 1) {
         let mut holders: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
         for (key, line) in group.iter().flat_map(|(_, lines)| lines) {
             holders.entry(key).or_insert((0, line)).0 += 1;
         }
-        let held_by = |count| Vec::from_iter(holders.iter().filter(|(_, it)| it.0 == count));
-        let rare = held_by(1);
-        // Of two nodes, the one lacks what only the other has.
-        let common = if group.len() > 2 {
-            held_by(group.len() - 1)
-        } else {
-            Vec::new()
+        // Of two nodes, the one lacks what only the other has. The nodes of other roles tell which of them is unusual.
+        let is_usual = |key: &str, count: usize| match group.len() {
+            2 => holders_of(key) > count,
+            nodes => count == nodes - 1,
         };
+        let uneven = holders.iter().filter(|(_, it)| it.0 < group.len());
+        let (common, mut rare): (Vec<_>, Vec<_>) =
+            uneven.partition(|(key, it)| is_usual(key, it.0));
+        rare.retain(|(_, it)| it.0 == 1);
         for (node, lines) in group {
             let has = rare
                 .iter()

@@ -3,11 +3,14 @@
 # key. Takes no arguments. Runs without `set -e`.
 of() { sed -n "s|^[[:space:]]*\(- \)\?\([^#[:space:]]\)|$1: \2|p"; }
 
-for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet /etc/kubernetes/manifests/* \
+for file in /var/lib/kubelet/config.yaml /etc/kubernetes/manifests/* \
 	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
 	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
 	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
 	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | of "a line in $file"
+done
+for file in /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet; do
+	grep -s -v '^#' "$file" | grep -o -e "--[^ \"']*\( [^- \"'][^ \"']*\)\?" | of "a flag in $file"
 done
 for file in /etc/kubernetes/kubelet.conf /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf; do
 	grep -s -e '^ *server: ' -e '^ *client-certificate: ' "$file" | of "a line in $file"

@@ -275,6 +275,12 @@ fn a_pod_that_waits_for_its_predecessor_is_no_cause() {
 }
 
 #[test]
+fn a_pod_that_waits_for_a_starting_kubelet_is_no_cause() {
+    let obstacle = "CreateContainerConfigError: services have not yet been read at least once";
+    assert_eq!(Case::new().with_failing_pod(obstacle).while_failing(), []);
+}
+
+#[test]
 fn coredns_is_no_cause_while_kube_proxy_fails() {
     let missing = CheckKind::KubeProxy.result(Some("not seen running: w1".into()));
     let case = Case::new().with_failing_pod("CrashLoopBackOff");
@@ -305,6 +311,10 @@ fn only_a_setting_that_sets_one_node_apart_is_shown() {
         differences::compare(&plan, &Vec::from_iter(each))
     };
     assert_eq!(settings([("", ""); 2]), [""; 0]);
+    assert_eq!(
+        settings([("w2", "flag: --a=2"), ("", "")]),
+        ["only w2 has flag: --a=2", "only w2 lacks flag: --a=1"]
+    );
     assert_eq!(
         settings([
             ("m2", "flag: --a=2"),

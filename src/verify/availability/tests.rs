@@ -56,6 +56,16 @@ fn good() -> ObservedCluster {
     }
 }
 
+#[test]
+fn a_member_on_an_unready_node_is_not_called_down() {
+    let found =
+        examined(|cluster| (cluster.members[1].ready, cluster.nodes[1].ready) = (false, false));
+    let etcd = found.iter().find(|it| it.subject == "etcd").unwrap();
+    let is_unknown =
+        matches!(&etcd.state, State::Missing { what, .. } if what.contains("etcd-m2 is unknown"));
+    assert!(is_unknown, "{etcd:?}");
+}
+
 fn examined(change: impl FnOnce(&mut ObservedCluster)) -> Vec<Finding> {
     let mut cluster = good();
     change(&mut cluster);

@@ -105,7 +105,10 @@ pub(super) fn failing_pod(facts: &Facts<'_>) -> Option<Found> {
     let (_, pods) = of_checks.into_iter().find(|(kind, _)| facts.fails(*kind))?;
     let (pod, obstacle) = pods.iter().find_map(|pod| {
         let obstacle = pod.obstacle.as_ref()?;
-        (!is_replacing || !obstacle.starts_with("Unschedulable")).then_some((pod, obstacle))
+        // A kubelet that has just reached the API has yet to list the Services.
+        let passes = obstacle.contains("services have not yet been read")
+            || (is_replacing && obstacle.starts_with("Unschedulable"));
+        (!passes).then_some((pod, obstacle))
     })?;
     let name = quote(&pod.name)?;
     let look = match obstacle.starts_with("CrashLoopBackOff") {

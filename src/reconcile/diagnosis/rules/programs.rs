@@ -139,7 +139,10 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
         is_own_fault.then(|| match exit {
             _ if is_replaced => Found::new(
                 format!("{name} is down, and its manifest has changed in the last two minutes"),
-                "kubelet takes up to a minute to start it again; if a check still fails then, suspect that change",
+                format!(
+                    "kubelet takes up to a minute to start it again; if a check still fails then, suspect that change, and read {}",
+                    it.ssh(&format!("tail -n 20 /var/log/containers/{name}-*"))
+                ),
             )
             .open(),
             Some(Exit {
@@ -201,7 +204,7 @@ pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
         // It reports to its own node's API server.
         _ if it.node.role == NodeRole::ControlPlane && it.all.lacks_api_server() => return None,
         _ => format!(
-            "kubelet runs, but its reports do not reach the API ({})",
+            "kubelet runs, but its reports to the API fail ({})",
             evidence.report_error.as_ref()?
         ),
     };
