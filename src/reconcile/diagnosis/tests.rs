@@ -329,6 +329,29 @@ fn only_a_setting_that_sets_one_node_apart_is_shown() {
 }
 
 #[test]
+fn a_missing_line_has_the_nodes_own_address() {
+    let plan = Case::new().plan;
+    let each = plan.control_plane().map(|node| match node.name.as_str() {
+        "m3" => (node, String::new()),
+        name => (node, format!("flag: {name}={}:1", node.address)),
+    });
+    assert_eq!(
+        differences::compare(&plan, &Vec::from_iter(each)),
+        ["only m3 lacks flag: m3=198.18.0.23:1"]
+    );
+}
+
+#[test]
+fn of_two_nodes_alone_neither_is_called_unusual() {
+    let plan = Case::new().plan;
+    let settings = plan.workers().zip(["", "flag: --a"].map(str::to_owned));
+    assert_eq!(
+        differences::compare(&plan, &Vec::from_iter(settings)),
+        ["w2 has, and w1 lacks, flag: --a"]
+    );
+}
+
+#[test]
 fn the_manual_has_every_rule() {
     for rule in rules::names() {
         assert_contains(
