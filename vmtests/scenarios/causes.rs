@@ -178,7 +178,9 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
     const FILE: &str = "/var/lib/kubelet/config.yaml";
     lab.ssh(
         "w1",
-        &format!("echo 'enableServer: false' >>{FILE}; systemctl restart kubelet"),
+        &format!(
+            "echo 'enableServer: false' >>{FILE}; sed -i 's/^logging:$/&\\n  format: text/' {FILE}; systemctl restart kubelet"
+        ),
     )?;
     let status = eventually_within(RECOVERED, || {
         let status = lab.status_with("")?;
@@ -187,9 +189,8 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
     let unusual = Vec::from_iter(status.lines().filter(|line| line.starts_with("unusual")));
     expect(
         unusual
-            == [format!(
-                "unusual  only w1 has a line in {FILE}: enableServer: false"
-            )],
+            == [": enableServer: false", " (under logging): format: text"]
+                .map(|line| format!("unusual  only w1 has a line in {FILE}{line}")),
         &status,
     )?;
     contains(
@@ -203,7 +204,7 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
     )?;
     lab.ssh(
         "w1",
-        &format!("sed -i '$d' {FILE}; systemctl restart kubelet"),
+        &format!("sed -i -e '$d' -e '/^  format: text$/d' {FILE}; systemctl restart kubelet"),
     )?;
     lab.is_healthy()
 }

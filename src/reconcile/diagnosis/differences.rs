@@ -42,13 +42,15 @@ pub async fn differences(
     compare(&site.plan, &settings)
 }
 
+/// A node's lines, by what is left of each without the node's own names and addresses.
+struct Settings<'a> {
+    node: &'a NodePlan,
+    lines: BTreeMap<String, &'a str>,
+}
+
 /// Compares the nodes that were installed alike.
 pub(super) fn compare(plan: &Plan, settings: &[(&NodePlan, String)]) -> Vec<String> {
-    let own_words = BTreeSet::from_iter(
-        plan.nodes
-            .iter()
-            .flat_map(|it| [it.name.to_string(), it.address.to_string()]),
-    );
+    let own_words = BTreeSet::from_iter(plan.nodes.iter().flat_map(own_words));
     let is_own = |word: &str| {
         own_words.contains(word)
             || word
@@ -58,70 +60,75 @@ pub(super) fn compare(plan: &Plan, settings: &[(&NodePlan, String)]) -> Vec<Stri
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (node, text) in settings {
         let lines = BTreeMap::from_iter(text.lines().map(|line| (masked(line, is_own), line)));
-        groups
-            .entry((node.role, node.adopted))
-            .or_default()
-            .push((*node, lines));
+        let group = groups.entry((node.role, node.adopted)).or_default();
+        group.push(Settings { node, lines });
     }
-    let holders_of = |key: &str| {
-        let nodes = groups.values().flatten();
-        nodes.filter(|(_, lines)| lines.contains_key(key)).count()
+    let found = groups.iter().flat_map(|(kind, group)| {
+        // A load balancer has little in common with the other roles.
+        let is_alike = |role: NodeRole| ![role, kind.0].contains(&NodeRole::LoadBalancer);
+        let others = groups.iter().filter(|it| it.0 != kind && is_alike(it.0.0));
+        outliers(group, &Vec::from_iter(others.flat_map(|it| it.1)))
+    });
+    found.take(MAX_OF_ALL).collect()
+}
+
+/// The lines that only one node of a group has or lacks. Between two nodes, the `others` decide which one is unusual.
+fn outliers(group: &[Settings<'_>], others: &[&Settings<'_>]) -> Vec<String> {
+    let mut holders: BTreeMap<&str, (usize, &NodePlan, &str)> = BTreeMap::new();
+    for Settings { node, lines } in group {
+        for (key, line) in lines {
+            holders.entry(key).or_insert((0, node, line)).0 += 1;
+        }
+    }
+    let is_usual = |key: &str, count: usize| match group.len() {
+        2 => others.iter().any(|it| it.lines.contains_key(key)),
+        nodes => count == nodes - 1,
     };
+    let uneven = holders.iter().filter(|(_, it)| it.0 < group.len());
+    let (common, mut rare): (Vec<_>, Vec<_>) = uneven.partition(|(key, it)| is_usual(key, it.0));
+    rare.retain(|(_, it)| it.0 == 1);
     let mut found = Vec::new();
-    for ((role, _), group) in groups.iter().filter(|(_, group)| group.len() > 1) {
-        let mut holders: BTreeMap<&str, (usize, &NodePlan, &str)> = BTreeMap::new();
-        for (node, lines) in group {
-            for (key, line) in lines {
-                holders.entry(key).or_insert((0, node, line)).0 += 1;
-            }
-        }
-        // Of two nodes, the one lacks what only the other has. The nodes of other roles tell which of them is unusual.
-        let is_usual = |key: &str, count: usize| match group.len() {
-            2 => holders_of(key) > count,
-            nodes => count == nodes - 1,
-        };
-        let is_arbiter = |(it, _): &(&NodePlan, String)| it.joins() && it.role != *role;
-        let has_arbiter = *role != NodeRole::LoadBalancer && settings.iter().any(is_arbiter);
-        let uneven = holders.iter().filter(|(_, it)| it.0 < group.len());
-        let (common, mut rare): (Vec<_>, Vec<_>) =
-            uneven.partition(|(key, it)| is_usual(key, it.0));
-        rare.retain(|(_, it)| it.0 == 1);
-        for (node, lines) in group {
-            let name = &node.name;
-            let has = rare.iter().filter_map(|(key, _)| {
-                let line = quote(lines.get(**key)?)?;
-                Some(match &**group {
-                    [(one, _), (other, _)] if !has_arbiter => {
-                        let peer = if one.name == *name { other } else { one };
-                        format!("{name} has, and {} lacks, {line}", peer.name)
-                    }
-                    _ => format!("only {name} has {line}"),
-                })
-            });
-            let lacking = common.iter().filter(|(key, _)| !lines.contains_key(**key));
-            let lacks = lacking.filter_map(|(_, (_, holder, line))| {
-                let line = quote(&translated(line, holder, node))?;
-                Some(format!("only {name} lacks {line}"))
-            });
-            let shown = has.chain(lacks);
-            found.extend(shown.take(MAX_OF_NODE));
-        }
+    for Settings { node, lines } in group {
+        let name = &node.name;
+        let has = rare.iter().filter_map(|(key, _)| {
+            let line = quote(lines.get(**key)?)?;
+            Some(match (group, others) {
+                ([one, other], []) => {
+                    let peer = if one.node.name == *name { other } else { one };
+                    format!("{name} has, and {} lacks, {line}", peer.node.name)
+                }
+                _ => format!("only {name} has {line}"),
+            })
+        });
+        let lacking = common.iter().filter(|(key, _)| !lines.contains_key(**key));
+        let lacks = lacking.filter_map(|(_, (_, holder, line))| {
+            let line = quote(&translated(line, holder, node))?;
+            Some(format!("only {name} lacks {line}"))
+        });
+        found.extend(has.chain(lacks).take(MAX_OF_NODE));
     }
-    found.truncate(MAX_OF_ALL);
     found
+}
+
+/// A node's name, its address, and that of its pods' subnet.
+fn own_words(node: &NodePlan) -> Vec<String> {
+    let pods = node.pod_subnet.map(|it| it.addr().to_string());
+    let words = [node.name.to_string(), node.address.to_string()];
+    words.into_iter().chain(pods).collect()
 }
 
 fn ends_word(letter: char) -> bool {
     !letter.is_alphanumeric() && !".-".contains(letter)
 }
 
-/// One node's line as another would have it, so that it can be pasted there.
+/// One node's line as another would have it, so that it can be pasted there. The two swap their parts, as in a route between them.
 fn translated(line: &str, from: &NodePlan, to: &NodePlan) -> String {
-    let [from, to] = [from, to].map(|it| [it.name.to_string(), it.address.to_string()]);
+    let [from, to] = [from, to].map(own_words);
+    let swaps = BTreeMap::from_iter(from.iter().zip(&to).chain(to.iter().zip(&from)));
     let parts = line.split_inclusive(ends_word).map(|part| {
-        let word = part.trim_end_matches(ends_word);
-        match from.iter().zip(&to).find(|(own, _)| *own == word) {
-            Some((own, other)) => part.replacen(own, other, 1),
+        let word = part.trim_end_matches(ends_word).to_owned();
+        match swaps.get(&word) {
+            Some(other) => part.replacen(&word, other, 1),
             None => part.to_owned(),
         }
     });

@@ -3,11 +3,26 @@
 # key. Takes no arguments. Runs without `set -e`.
 of() { sed -n "s|^[[:space:]]*\(- \)\?\([^#[:space:]]\)|$1: \2|p"; }
 
+# The same for a file of YAML, TOML or INI. It names each line's section, since `enabled: false` alone says little.
+lines_of() {
+	awk -v source="a line in $1" '
+		/^[ \t]*(#|$)/ { next }
+		{
+			match($0, /^[ \t]*(- )?/)
+			line = substr($0, RLENGTH + 1)
+			while (open && depth[open] >= RLENGTH) open--
+			section = open ? key[open] : header
+		}
+		line ~ /^\[.*\]$/ { header = line; next }
+		line ~ /^[^ ]*:$/ { depth[++open] = RLENGTH; key[open] = substr(line, 1, length(line) - 1); next }
+		{ print source (section == "" || line ~ /^--/ ? "" : " (under " section ")") ": " line }'
+}
+
 for file in /var/lib/kubelet/config.yaml /etc/kubernetes/manifests/* \
 	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
 	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
 	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
-	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | of "a line in $file"
+	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | lines_of "$file"
 done
 for file in /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet; do
 	grep -s -v '^#' "$file" | grep -o -e "--[^ \"']*\( [^- \"'][^ \"']*\)\?" | of "a flag in $file"
