@@ -11,7 +11,7 @@ use regent_infra::provider::examine_host;
 use regent_infra::server_checks;
 use regent_model::config::Destination;
 use regent_model::plan::Plan;
-use regent_reconcile::{self as reconcile, ObserveTimeouts};
+use regent_reconcile::{self as reconcile, Diagnosis, ObserveTimeouts};
 use regent_verify::availability::{self, ClusterFinding};
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, ownership, servers};
@@ -123,12 +123,16 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
         let diagnoses = reconcile::diagnose(&site, &observed).await;
         let differences = reconcile::differences(&site, &observed, &diagnoses).await;
-        findings.extend(health::of_differences(&differences));
         let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
         health::add(&mut findings, observed.checks, |check| {
             health::with_leads(&leads, check)
         });
-        findings.splice(..0, diagnoses.into_iter().map(health::of_diagnosis));
+        let (causes, warnings): (Vec<_>, Vec<_>) =
+            diagnoses.into_iter().partition(Diagnosis::is_cause);
+        let causes = causes.into_iter().map(health::of_diagnosis);
+        findings.splice(..0, causes.chain(health::of_differences(&differences)));
+        findings.extend(warnings.into_iter().map(health::of_diagnosis));
+        findings.sort_by_key(|it| it.prediction.is_some());
         Ok(findings)
     })
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::Diagnosis;
 use crate::control_loop::Outcome;
+use crate::observe::health::CONTROLLERS;
 use crate::{CheckKind, ObservedState, planner};
 
 /// Most failures follow an edit.
@@ -72,7 +73,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::Dns,
         &[
             "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-dns --prefix --tail 30` has CoreDNS's errors",
-            "`regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns --output wide` shows on which nodes it fails; if on one only, look at that node's network and runtime",
+            "`regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns --output wide` shows where it fails, and since when (after a repair, a pod may take a minute); if on one node only, look at that node's network and runtime",
             "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
             WARNINGS,
         ],
@@ -170,7 +171,13 @@ fn node_of<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
     let plan = plan.indexed();
     let named = |text: &'a str| {
         let words = text.split([' ', ',', ':', ';']);
-        words.filter(|word| plan.named(word).is_some())
+        // A static pod's name ends with its node's.
+        let nodes = words.map(|word| {
+            let mut pods = CONTROLLERS.iter();
+            let node = pods.find_map(|pod| word.strip_prefix(pod)?.strip_prefix('-'));
+            node.unwrap_or(word)
+        });
+        nodes.filter(|word| plan.named(word).is_some())
     };
     let mut single = problem.split(" for pods on ").filter_map(|part| {
         let names = BTreeSet::from_iter(named(part));

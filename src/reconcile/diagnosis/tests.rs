@@ -5,7 +5,9 @@ use proptest::prelude::*;
 use regent_clients::kubernetes::{DeadWebhook, NodeStatus, PodStatus};
 use regent_infra::lab::ActiveFault;
 use regent_infra::provider::DomainState;
+use regent_model::config::Driver;
 use regent_model::fixture::planned;
+use regent_model::plan::NodePlan;
 
 use super::*;
 use crate::fixture::{api, assert_contains, guest};
@@ -249,6 +251,26 @@ fn a_failing_check_without_a_cause_gets_a_lead() {
 }
 
 #[test]
+fn a_lead_names_the_node_of_a_static_pod() {
+    let mut case = Case::new();
+    let missing = CheckKind::Controllers.result(Some("not seen running: kube-scheduler-m2".into()));
+    case.observed.checks.push(missing);
+    let leads = leads(&case.plan, &case.observed, &[]);
+    assert_contains(&leads[0].steps[0], "`regent logs m2 ");
+}
+
+#[test]
+fn a_large_disk_is_low_only_where_kubelet_evicts_for_it() {
+    let warnings = [Driver::Lxc, Driver::Qemu].map(|driver| {
+        let case = Case::new().prints("m2", "disk=rw 252000000000 43000000000 0 0 /var/log");
+        case.with(|it| it.plan.driver = driver)
+            .while_healthy()
+            .len()
+    });
+    assert_eq!(warnings, [0, 1]);
+}
+
+#[test]
 fn what_needs_an_unusable_api_server_is_no_cause() {
     let cases = [
         Case::new()
@@ -338,6 +360,18 @@ fn a_missing_line_has_the_nodes_own_address() {
     assert_eq!(
         differences::compare(&plan, &Vec::from_iter(each)),
         ["only m3 lacks flag: m3=198.18.0.23:1"]
+    );
+}
+
+#[test]
+fn a_missing_route_leads_to_the_peer() {
+    let plan = Case::new().plan;
+    let [m1, m2, m3] = ["m1", "m2", "m3"].map(|it| plan.node(&name(it)).unwrap());
+    let route = |to: &NodePlan| format!("route: {} via {}", to.pod_subnet.unwrap(), to.address);
+    let settings = [(m1, route(m3)), (m2, route(m3)), (m3, String::new())];
+    assert_eq!(
+        differences::compare(&plan, &settings),
+        [format!("only m3 lacks {}", route(m1))]
     );
 }
 

@@ -315,7 +315,7 @@ fn ready(observed: &ObservedState) -> Option<String> {
 }
 
 /// The static pods that run next to each API server.
-const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
+pub(crate) const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// Without the controllers no pod is scheduled and no dead node is noticed, although everything else looks healthy.
 /// They report ready only 10 s after they start, so running is enough.
@@ -395,7 +395,14 @@ fn dns(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<St
     } else if rollout.is_held {
         Some("the rollout of coredns is paused; `regent kubectl --namespace kube-system rollout resume deployment coredns` finishes it".to_owned())
     } else if available < wanted {
-        Some(format!("coredns {available} of {wanted}"))
+        let waiting = api.dns_pods.iter().filter(|pod| !pod.terminating);
+        let waiting = waiting.filter(|pod| !is_ready_now(observed, pod));
+        let nodes = BTreeSet::from_iter(waiting.filter_map(|pod| pod.node.as_ref()));
+        join_problems([
+            Some(format!("coredns {available} of {wanted}")),
+            // If none runs, the nodes are not to blame.
+            listed("not ready on", nodes).filter(|_| available > 0),
+        ])
     } else {
         // An adopted cluster is left as it is until it is made highly available. A single CoreDNS replica is the
         // owner's choice.

@@ -1,5 +1,6 @@
 //! The rules for a node's disks, memory and clock.
 
+use regent_model::config::Driver;
 use regent_model::plan::{NodeKind, NodeRole};
 
 use super::Found;
@@ -11,6 +12,9 @@ const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Kubelet starts to evict pods when under 15 % of the images' disk are free.
 const LOW_DISK_PERCENT: u64 = 20;
+
+/// A lab's containers share the host's disk, and their kubelets evict no pod for it. So its size does not matter.
+const LOW_HOST_DISK_BYTES: u64 = 5 << 30;
 
 const MAX_CLOCK_SECONDS: u64 = 60;
 
@@ -87,9 +91,10 @@ fn space_left(it: &NodeFacts<'_>, disk: &Disk) -> String {
 }
 
 pub(super) fn low_disk(it: &NodeFacts<'_>) -> Option<Found> {
-    let disk = it
-        .disks()
-        .find(|disk| disk.percent_free() < LOW_DISK_PERCENT)?;
+    let evicts = it.node.kind() != NodeKind::Lab || it.all.plan.driver != Driver::Lxc;
+    let disk = it.disks().find(|disk| {
+        disk.percent_free() < LOW_DISK_PERCENT && (evicts || disk.free_bytes < LOW_HOST_DISK_BYTES)
+    })?;
     Some(Found::new(
         space_left(it, disk),
         largest_directories(it, disk),

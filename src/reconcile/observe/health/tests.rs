@@ -149,7 +149,10 @@ fn stale_status_is_not_trusted() {
         .insert("dns-m1-2".to_owned());
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
     api(&mut cluster.1).dns_pods[0].containers = vec!["dns-m1-2".to_owned()];
-    assert_eq!(missing(&cluster), ["DNS: coredns 1 of 4"]);
+    assert_eq!(
+        missing(&cluster),
+        ["DNS: coredns 1 of 4; not ready on: m2, m3, w1"]
+    );
 }
 
 #[test]
@@ -288,7 +291,7 @@ fn unreachable_components_are_named() {
             "etcd: member does not answer or vote: m3",
             "controllers: could not check: m3; not seen running: kube-controller-manager-m3, kube-scheduler-m3",
             "nodes: could not check: m3; no report seen since its boot: m3",
-            "DNS: could not check: m3; coredns 3 of 4",
+            "DNS: could not check: m3; coredns 3 of 4; not ready on: m3",
             "kube-proxy: could not check: m3; not seen running: m3",
         ]
     );
