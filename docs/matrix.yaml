@@ -62,8 +62,7 @@
   hold: 5s
   expect: survives
   short: true
-# `restart` is the earlier spelling of `restart-load-balancer`.
-- faults: [restart]
+- faults: [restart-load-balancer]
   targets: [lb1]
   expect: survives
   short: true

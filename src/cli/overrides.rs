@@ -5,7 +5,7 @@ use regent_infra::site::{Overrides, SkippableCheck};
 
 #[derive(Debug, Args)]
 pub(super) struct OverrideArgs {
-    /// Delete this data with its node: `NODE:/PATH`, `pv/NAME` or `pod/NAMESPACE/NAME`, as the refusal names it; repeatable
+    /// Accept the loss of this data: `NODE:/PATH`, `pv/NAME` or `pod/NAMESPACE/NAME`, as the refusal names it; repeatable
     #[arg(long, value_name = "DATA", value_parser = data_name)]
     discard_data: Vec<String>,
 
