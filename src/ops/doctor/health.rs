@@ -1,10 +1,10 @@
 //! Shows the health checks of `up` and `status` among the findings of `regent doctor --cluster`.
 
-use regent_infra::host_checks::{doubtful, finding, fine, missing};
+use regent_infra::host_checks::{State, doubtful, finding, fine, missing};
 use regent_reconcile::{Check, CheckKind, Diagnosis, Lead};
 use regent_verify::availability::ClusterFinding;
 
-/// Adds a finding for each check. A failing check replaces the finding on its subject.
+/// Adds a finding for each check. A failing check replaces a content finding on its subject, and follows any other.
 pub(super) fn add(
     findings: &mut Vec<ClusterFinding>,
     checks: Vec<Check>,
@@ -15,11 +15,13 @@ pub(super) fn add(
             None => fine("healthy"),
             Some(problem) => missing(problem, remedy(check.kind)),
         };
-        let mut existing = findings.iter_mut().map(|it| &mut it.finding);
-        match existing.find(|it| it.subject == check.kind.name()) {
+        let subject = check.kind.name();
+        let mut existing = findings.iter_mut().map(|it| &mut it.finding).enumerate();
+        match existing.rfind(|(_, it)| it.subject == subject) {
             Some(_) if check.ok() => {}
-            Some(same) => same.state = state,
-            None => findings.push(finding(check.kind.name(), state).into()),
+            Some((_, same)) if matches!(same.state, State::Fine { .. }) => same.state = state,
+            Some((index, _)) => findings.insert(index + 1, finding(subject, state).into()),
+            None => findings.push(finding(subject, state).into()),
         }
     }
     // The list of predictions can be long, so it comes last.
@@ -66,8 +68,6 @@ pub(super) fn through_endpoint(check: CheckKind) -> String {
 
 #[cfg(test)]
 mod tests {
-    use regent_infra::host_checks::State;
-
     use super::*;
 
     #[test]
@@ -86,5 +86,15 @@ mod tests {
         let states = Vec::from_iter(findings.into_iter().map(|it| it.finding.state));
         assert!(matches!(&states[0], State::Missing { what, .. } if what == "skew"));
         assert_eq!(states[1..], [fine("3 members"), fine("healthy")]);
+    }
+
+    #[test]
+    fn a_failing_check_hides_no_defect_of_its_subject() {
+        let stale = missing("a member has no pod", "forget it");
+        let mut findings = vec![finding("etcd", stale.clone()).into()];
+        let check = CheckKind::Etcd.result(Some("unplanned member".to_owned()));
+        add(&mut findings, vec![check], |_| "look".to_owned());
+        let states = Vec::from_iter(findings.into_iter().map(|it| it.finding.state));
+        assert_eq!(states, [stale, missing("unplanned member", "look")]);
     }
 }
