@@ -22,7 +22,7 @@ for file in /var/lib/kubelet/config.yaml /etc/kubernetes/manifests/* \
 	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
 	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
 	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
-	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | lines_of "$file"
+	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster(-state)?=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | lines_of "$file"
 done
 for file in /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet; do
 	grep -s -v '^#' "$file" | grep -o -e "--[^ \"']*\( [^- \"'][^ \"']*\)\?" | of "a flag in $file"
@@ -43,7 +43,8 @@ ip -oneline link | grep ' veth' | grep -q -v ' master ' && echo "link: a pod's v
 ip -4 route | others | of route
 ip -4 route | grep -c ' via ' | of 'routes with a gateway'
 ip -4 rule | tr '\t' ' ' | of 'routing rule'
-ip -4 neighbour show nud permanent | of 'fixed neighbour'
+# A tunnel has one for each other node, with that node's own MAC address.
+ip -4 neighbour show nud permanent | sed 's/ lladdr [^ ]*//' | of 'fixed neighbour'
 tc qdisc 2>/dev/null | others | grep -v ' noqueue ' | of 'traffic control'
 iptables-save 2>/dev/null | sed 's/ \[[0-9:]*\]$//' | grep -E '^-A |^:[A-Z]* DROP' | grep -v -E 'KUBE-|CNI-|cali-|CILIUM' | of iptables
 nft list tables 2>/dev/null | while read -r _ family table; do
