@@ -34,6 +34,8 @@ remove_installation() {
 			/run/regent/*.sh /run/regent/unit.* /run/regent/manifests.* /run/regent/backup.lock /run/regent-authorities.lock \
 			/run/regent-haproxy.ended /run/regent-endpoint.yielded /var/lib/systemd/timers/stamp-regent-*
 		rmdir /run/regent 2>/dev/null || true
+		# A holder of the cluster's lock releases it, unless it was killed. The second word is the PID of its shell.
+		[ -d "/proc/$(cut -d ' ' -f 2 /run/regent-cluster.lock 2>/dev/null)" ] || rm -f /run/regent-cluster.lock
 		keep_edited_containerd_config
 		revert_files
 		systemctl daemon-reload
