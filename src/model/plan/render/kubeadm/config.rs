@@ -185,10 +185,10 @@ fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
 
 /// Returns kubeadm's timeouts, which default to 4 and 5 minutes. For containers they are several times what a healthy
 /// node needs on two busy cores, so that kubeadm gives up first and reports why. An emulated virtual machine needs
-/// minutes. kubeadm's first API call comes before it waits for the API server's health.
+/// minutes. kubeadm's first API call comes before it waits for the API server's health, so it gets as long.
 fn timeouts(driver: Driver, node: &NodePlan) -> Timeouts {
     match driver {
-        // kubeadm's defaults, except that the first API call gets as long as the API server.
+        // kubeadm's defaults, except for that call.
         _ if node.kind() == NodeKind::Host => Timeouts {
             control_plane_component_health_check: "4m0s",
             kubelet_health_check: "4m0s",
@@ -201,7 +201,7 @@ fn timeouts(driver: Driver, node: &NodePlan) -> Timeouts {
             kubelet_health_check: "1m0s",
             tls_bootstrap: "1m0s",
             discovery: "1m0s",
-            kubernetes_api_call: "1m0s",
+            kubernetes_api_call: "2m0s",
         },
         Driver::Qemu => Timeouts {
             control_plane_component_health_check: "6m0s",
