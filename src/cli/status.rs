@@ -158,12 +158,11 @@ fn findings(status: &reconcile::Status, verbose: bool) -> String {
             .map(|it| format!("unusual  {it}\n")),
     );
     if let Some(reconcile::Lead { check, steps }) = &status.lead {
-        let first = if status.differences.is_empty() {
-            ""
-        } else {
-            "what is unusual; if that is intended, go on with "
+        let unusual = match status.differences.is_empty() {
+            true => "",
+            false => " (what is unusual may be its cause, or harmless)",
         };
-        lines.push(format!("look     start with {first}the check {check}:\n"));
+        lines.push(format!("look     start with the check {check}{unusual}:\n"));
         lines.extend(steps.iter().map(|step| format!("         {step}\n")));
     }
     lines.extend(

@@ -98,13 +98,10 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         };
         // If the API does not answer, the nodes' disks may show why.
         let examined = examine_api(access, Some(&site.plan)).await;
-        let mut findings = examined.unwrap_or_else(|error| {
-            let expired = check_admin_kubeconfig(&kubeconfig).err();
-            let error = expired.map_or(error, CommandError::from);
-            let remedy = "`regent status` says what to do first";
-            let state = host_checks::missing(error.summary(), remedy);
-            vec![host_checks::finding("API", state).into()]
-        });
+        let (mut findings, failure) = match examined {
+            Ok(findings) => (findings, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
         // The API shows neither a variable of etcd nor an external member.
         let unsynced = availability::members_without_fsync(&site).await;
         if let Some(fsync) = availability::examine_fsync(&unsynced) {
@@ -115,6 +112,14 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         let timeouts = ObserveTimeouts::of(&site.plan);
         let mut observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
         reconcile::add_end_to_end_checks(&site, api.as_ref(), &mut observed).await;
+        // The check of the API reports its silence itself.
+        let failure = failure.filter(|_| observed.api.observation().is_some());
+        let expired = check_admin_kubeconfig(&kubeconfig).err();
+        if let Some(error) = expired.map(CommandError::from).or(failure) {
+            let remedy = "`regent status` says what to do first";
+            let state = host_checks::missing(error.summary(), remedy);
+            findings.insert(0, host_checks::finding("API", state).into());
+        }
         let disks = reconcile::examine_disks(&site.plan, &observed);
         let timers = availability::examine_etcd_timers(&site).await;
         let timers = timers

@@ -135,6 +135,7 @@ pub fn recovery() -> Vec<Journey> {
         journey! { "causes", 20 minutes, Sequential,
             Fixture(basics::the_default_cluster_comes_up),
             Long(causes::an_unknown_edit_shows_as_the_only_difference),
+            Long(causes::each_api_server_is_asked_while_the_endpoint_fails),
             Long(causes::small_accidents_are_named, Causes),
             Long(causes::a_crashing_coredns_leads_to_its_error),
             Long(causes::the_wait_for_a_hanging_node_is_explained_and_ends),

@@ -184,7 +184,7 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
     )?;
     let status = eventually_within(RECOVERED, || {
         let status = lab.status_with("")?;
-        contains(&status, "go on with the check kubelets").map(|()| status)
+        contains(&status, "start with the check kubelets").map(|()| status)
     })?;
     let unusual = Vec::from_iter(status.lines().filter(|line| line.starts_with("unusual")));
     expect(
@@ -206,6 +206,21 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
         "w1",
         &format!("sed -i -e '$d' -e '/^  format: text$/d' {FILE}; systemctl restart kubelet"),
     )?;
+    lab.is_healthy()
+}
+
+pub fn each_api_server_is_asked_while_the_endpoint_fails(lab: &Lab) -> Result {
+    let haproxies = |verb| {
+        let each = |node| {
+            lab.ssh(node, &format!("systemctl {verb} haproxy"))
+                .map(drop)
+        };
+        ["lb1", "lb2"].into_iter().try_for_each(each)
+    };
+    haproxies("stop")?;
+    let status = lab.status_with("--verbose")?;
+    contains_all(status, &["missing  API: ", "ok       API servers"])?;
+    haproxies("start")?;
     lab.is_healthy()
 }
 

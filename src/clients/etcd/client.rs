@@ -178,10 +178,10 @@ impl Client {
     }
 
     /// Returns a member's status and its serializable and linearizable member lists, over one connection. A failed
-    /// request gives none.
-    pub async fn account(&self, at: SocketAddr) -> (Option<MemberStatus>, [Option<MemberList>; 2]) {
+    /// request gives no list.
+    pub async fn account(&self, at: SocketAddr) -> (Result<MemberStatus>, [Option<MemberList>; 2]) {
         let (own, mut lists) = (self.with_connection_reuse(), [None, None]);
-        let status = own.status(at).await.ok();
+        let status = own.status(at).await;
         let ways = [Consistency::Serializable, Consistency::Linearizable];
         for (list, how) in lists.iter_mut().zip(ways) {
             // After a timeout the connection is gone, and the member is not asked again.

@@ -49,7 +49,7 @@ async fn account_reuses_a_kept_alive_connection() {
         };
         let client = Client::new(&identity, Duration::from_secs(30)).unwrap();
         let (status, lists) = client.account(at).await;
-        assert!(status.is_some() && lists.iter().all(Option::is_some));
+        assert!(status.is_ok() && lists.iter().all(Option::is_some));
         assert_eq!(connections.load(Ordering::Relaxed), taken);
         member.abort();
     }

@@ -39,7 +39,7 @@ pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
 pub(super) fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
     let state = doubtful(
         differences.join("; "),
-        "suspect these differences between nodes of one role first, unless they are intended",
+        "these nodes differ from the others of their role, which may be why a check fails, or harmless",
     );
     (!differences.is_empty()).then(|| finding("unusual", state).into())
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::Diagnosis;
 use crate::control_loop::Outcome;
-use crate::observe::health::CONTROLLERS;
+use crate::observe::health::{CONTROLLERS, UNKNOWN};
 use crate::{CheckKind, ObservedState, planner};
 
 /// Most failures follow an edit.
@@ -148,7 +148,7 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         .filter(|(kind, _)| !diagnoses.iter().any(|it| it.explains(plan, *kind)));
     let leads = open.filter_map(|(check, places)| {
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
-        let problem = results.find_map(|it| it.problem.as_ref())?;
+        let problem = results.find_map(|it| it.problem.as_ref().filter(|it| *it != UNKNOWN))?;
         let node = node_of(plan, problem).unwrap_or("NODE");
         let known = KNOWN_ERRORS.iter().filter(|(kind, parts, _)| {
             kind == check && parts.iter().any(|it| problem.contains(it))
@@ -166,7 +166,8 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
     leads.collect()
 }
 
-/// The node that a problem singles out, or else its first. Of requests through some nodes to others, it is the end that has only one.
+/// The node that a problem singles out, or else its first. Of requests through some nodes to others, it is the end that has only one,
+/// or the far end if both have.
 fn node_of<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
     let plan = plan.indexed();
     let named = |text: &'a str| {
@@ -183,6 +184,7 @@ fn node_of<'a>(plan: &Plan, problem: &'a str) -> Option<&'a str> {
         let names = BTreeSet::from_iter(named(part));
         names.first().copied().filter(|_| names.len() == 1)
     });
-    let only = single.next().filter(|_| single.next().is_none());
+    let ends = [single.next(), single.next()];
+    let only = ends[1].or(ends[0]).filter(|_| single.next().is_none());
     only.or_else(|| named(problem).next())
 }

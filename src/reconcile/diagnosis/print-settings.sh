@@ -44,16 +44,17 @@ ip -4 route | others | of route
 ip -4 route | grep -c ' via ' | of 'routes with a gateway'
 ip -4 rule | tr '\t' ' ' | of 'routing rule'
 # A tunnel has one for each other node, with that node's own MAC address.
-ip -4 neighbour show nud permanent | sed 's/ lladdr [^ ]*//' | of 'fixed neighbour'
+ip -4 neighbour show nud permanent | sed -E '/ dev (flannel|vxlan)/s/ lladdr [^ ]*//' | of 'fixed neighbour'
 tc qdisc 2>/dev/null | others | grep -v ' noqueue ' | of 'traffic control'
-iptables-save 2>/dev/null | sed 's/ \[[0-9:]*\]$//' | grep -E '^-A |^:[A-Z]* DROP' | grep -v -E 'KUBE-|CNI-|cali-|CILIUM' | of iptables
+iptables-save 2>/dev/null | sed 's/ \[[0-9:]*\]$//' | grep -v -E 'KUBE-|CNI-|cali-|CILIUM' |
+	awk '/^\*/ { table = substr($0, 2) } /^-A |^:[A-Z]* DROP/ { print "-t", table, $0 }' | of iptables
 nft list tables 2>/dev/null | while read -r _ family table; do
 	# regent's own reactions to a failure are never its cause.
 	case $table in regent-step-aside | regent-etcd-starts) continue ;; esac
-	echo "nftables: table $family $table"
-	# iptables-save has shown its own tables.
-	case $family.$table in ip*.kube-proxy | ip*.cni* | ip*.filter | ip*.nat | ip*.mangle | ip*.raw) continue ;; esac
-	nft --stateless --terse list table "$family" "$table" | grep -v '[{}]$' | of "nftables table $table"
+	# iptables-save has shown the rules of its own tables, which stay when their last rule is deleted.
+	case $family.$table in ip*.filter | ip*.nat | ip*.mangle | ip*.raw) continue ;; esac
+	case $table in kube-proxy | cni*) echo "nftables: table $family $table" && continue ;; esac
+	nft --stateless --terse list table "$family" "$table" | grep -v -e '[{}]$' -e 'policy accept;$' | of "nftables table $table"
 done
 sysctl net.ipv4.conf.all net.ipv4.ip_local_port_range net.bridge 2>/dev/null | tr '\t' ' ' | of sysctl
 exit 0

@@ -260,6 +260,27 @@ fn a_lead_names_the_node_of_a_static_pod() {
 }
 
 #[test]
+fn a_lead_between_two_nodes_starts_at_the_one_that_is_not_reached() {
+    let mut case = Case::new();
+    let problem = "fails through m3 for pods on w1: timed out".into();
+    case.observed
+        .checks
+        .push(CheckKind::Kubelets.result(Some(problem)));
+    let leads = leads(&case.plan, &case.observed, &[]);
+    assert_contains(&leads[0].steps[0], "`regent ssh w1 ");
+}
+
+#[test]
+fn a_check_that_could_not_run_gets_no_lead() {
+    let mut case = Case::new();
+    let unknown = crate::observe::health::UNKNOWN.into();
+    case.observed
+        .checks
+        .push(CheckKind::Dns.result(Some(unknown)));
+    assert_eq!(leads(&case.plan, &case.observed, &[]), []);
+}
+
+#[test]
 fn a_large_disk_is_low_only_where_kubelet_evicts_for_it() {
     let warnings = [Driver::Lxc, Driver::Qemu].map(|driver| {
         let case = Case::new().prints("m2", "disk=rw 252000000000 43000000000 0 0 /var/log");

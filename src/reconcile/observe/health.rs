@@ -27,6 +27,9 @@ pub(crate) use etcd::failed_members;
 /// How many nodes a problem names.
 const MAX_NAMED: usize = 8;
 
+/// The problem of a check that needs the API's state, and has none.
+pub(crate) const UNKNOWN: &str = "unknown, because the API does not answer";
+
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
@@ -111,16 +114,25 @@ impl Check {
     }
 }
 
-/// Adds the end-to-end checks and that of the versions to an observation whose API answers.
+/// Adds the end-to-end checks and that of the versions to an observation. If the endpoint fails although etcd works, one
+/// API server may be at fault, so each is asked.
 pub async fn add_end_to_end_checks(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
     observed: &mut ObservedState,
 ) {
-    let Some(kubernetes) = kubernetes.filter(|_| observed.api.observation().is_some()) else {
+    let is_up = |node: &NodePlan| observed.guest(&node.name).is_some();
+    let Some(kubernetes) = kubernetes else {
         return;
     };
-    let is_up = |node: &NodePlan| observed.guest(&node.name).is_some();
+    if observed.api.observation().is_none() {
+        if observed.etcd.quorum {
+            let nodes = Vec::from_iter(site.plan.control_plane().filter(|it| is_up(it)));
+            let (check, _) = Box::pin(end_to_end::api_servers(site, &nodes)).await;
+            observed.checks.push(check);
+        }
+        return;
+    }
     let (traffic, versions) = futures::join!(
         Box::pin(end_to_end::of_site(site, is_up)),
         Box::pin(versions::of_site(site, kubernetes)),
@@ -177,7 +189,7 @@ pub(crate) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
     // Only the API check reports why it does not answer.
     let with_api = |check: ApiCheck| match observed.api.observation() {
         Some(api) => check(plan, observed, api),
-        None => Some("unknown, because the API does not answer".to_owned()),
+        None => Some(UNKNOWN.to_owned()),
     };
     // These checks confirm the API's state on each node. They fail for a silent node, which may only be slow.
     let on = |nodes: &[&NodePlan], check: ApiCheck| {
@@ -359,7 +371,7 @@ fn nodes(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<
     join_problems([
         listed("not ready", unready),
         listed("CNI plugin not ready", without_network),
-        listed("no report seen since its boot", old),
+        listed("no recent report from kubelet", old),
         listed("short of resources", pressed),
         listed("no pod CIDR", without_range.map(|(name, _)| name)),
         listed("no control-plane label", unmarked),

@@ -10,6 +10,7 @@ use regent_clients::etcd::{
 };
 use regent_infra::provider::DomainState;
 use regent_infra::site::Site;
+use regent_model::event::chain;
 use regent_model::name::NodeName;
 use regent_model::plan::NodePlan;
 
@@ -24,6 +25,8 @@ use crate::observe::state::Etcd;
 pub(crate) struct MemberAnswers {
     pub(crate) node: NodeName,
     pub(crate) status: Option<MemberStatus>,
+    /// Why it has given no status.
+    pub(crate) error: Option<String>,
     pub(crate) own: Option<MemberList>,
     pub(crate) agreed: Option<MemberList>,
 }
@@ -162,7 +165,8 @@ async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<MemberA
         let (status, [own, agreed]) = client.account(*at).await;
         MemberAnswers {
             node: node.clone(),
-            status,
+            error: status.as_ref().err().map(|it| chain(it)),
+            status: status.ok(),
             own,
             agreed,
         }
@@ -237,6 +241,7 @@ pub(crate) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
         cluster: list.as_ref().map_or(0, |list| list.cluster),
         members: list.map(|list| list.members),
         statuses: answers.iter().filter_map(status).collect(),
+        error: answers.iter().find_map(|one| one.error.clone()),
         disks: BTreeMap::new(),
     }
 }
@@ -279,6 +284,7 @@ mod tests {
                 raft_index: revision,
                 ..MemberStatus::default()
             }),
+            error: None,
             own: Some(list.clone()),
             agreed: agreed.then_some(list),
         }

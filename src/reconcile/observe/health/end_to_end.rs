@@ -33,11 +33,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// An API server's name in messages, and a client of it.
 type ApiServer = (String, Kubernetes);
 
-/// Runs the checks through each API server of a site. They leave out the nodes for which `is_up` is false.
-pub(crate) async fn of_site(site: &Site, is_up: impl Fn(&NodePlan) -> bool) -> Vec<Check> {
-    let nodes: Vec<_> = site.plan.nodes.iter().filter(|node| is_up(node)).collect();
-    let control_plane: Vec<_> = site.plan.control_plane().filter(|it| is_up(it)).collect();
-    let connections = control_plane.iter().map(async |node| {
+/// Asks each of these nodes' API servers whether it is ready. Also returns those that are.
+pub(super) async fn api_servers(site: &Site, nodes: &[&NodePlan]) -> (Check, Vec<ApiServer>) {
+    let connections = nodes.iter().map(async |node| {
         let address = site.plan.api_server(node);
         let client = Kubernetes::connect_once(&site.kubeconfig(), address).await;
         let unready = |why: String| format!("{} ({why})", node.name);
@@ -49,8 +47,16 @@ pub(crate) async fn of_site(site: &Site, is_up: impl Fn(&NodePlan) -> bool) -> V
     });
     let connections = join_all(connections).await;
     let unready = connections.iter().filter_map(|it| it.as_ref().err());
-    let mut checks = vec![CheckKind::ApiServers.result(listed("not ready", unready))];
-    let servers: Vec<_> = connections.into_iter().flatten().collect();
+    let check = CheckKind::ApiServers.result(listed("not ready", unready));
+    (check, connections.into_iter().flatten().collect())
+}
+
+/// Runs the checks through each API server of a site. They leave out the nodes for which `is_up` is false.
+pub(crate) async fn of_site(site: &Site, is_up: impl Fn(&NodePlan) -> bool) -> Vec<Check> {
+    let nodes: Vec<_> = site.plan.nodes.iter().filter(|node| is_up(node)).collect();
+    let control_plane: Vec<_> = site.plan.control_plane().filter(|it| is_up(it)).collect();
+    let (check, servers) = api_servers(site, &control_plane).await;
+    let mut checks = vec![check];
     let Some((_, api)) = servers.first() else {
         return checks;
     };

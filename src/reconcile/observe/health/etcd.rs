@@ -22,7 +22,12 @@ pub(super) fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
         return None;
     }
     if etcd.members.is_none() {
-        return Some("no member answers".to_owned());
+        // They may run, and refuse regent's certificate.
+        let why = etcd.error.as_ref().map(|it| format!(" ({it})"));
+        return Some(format!(
+            "no member gives its status{}",
+            why.unwrap_or_default()
+        ));
     }
     if !etcd.quorum {
         let answering = etcd.voters().filter(|voter| etcd.answers(voter));

@@ -96,6 +96,16 @@ fn a_healthy_cluster_lacks_nothing() {
     assert_eq!(missing(&healthy()), Vec::<String>::new());
 }
 
+#[test]
+fn members_that_refuse_regent_are_not_called_silent() {
+    let mut cluster = healthy();
+    (cluster.1.etcd.members, cluster.1.etcd.error) = (None, Some("permission denied".into()));
+    assert_eq!(
+        missing(&cluster),
+        ["etcd: no member gives its status (permission denied)"]
+    );
+}
+
 /// Clients notice nothing, but no pod would ever be scheduled again.
 #[test]
 fn a_scheduler_that_does_not_run_is_missing() {
@@ -127,7 +137,7 @@ fn stale_status_is_not_trusted() {
         [
             "controllers: not seen running: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
              kube-scheduler-m2, kube-controller-manager-m3, kube-scheduler-m3",
-            "nodes: no report seen since its boot: m1, m2, m3, w1",
+            "nodes: no recent report from kubelet: m1, m2, m3, w1",
             "DNS: coredns 0 of 4",
             "kube-proxy: not seen running: m1, m2, m3, w1"
         ]
@@ -161,7 +171,7 @@ fn a_kubelet_that_has_gone_silent_is_missing_before_the_controller_notices() {
     lease(&mut cluster.1, "w1", 21);
     assert_eq!(
         missing(&cluster),
-        ["nodes: no report seen since its boot: w1"]
+        ["nodes: no recent report from kubelet: w1"]
     );
 }
 
@@ -290,7 +300,7 @@ fn unreachable_components_are_named() {
             "domains: does not answer: m3 (no answer within 4s)",
             "etcd: member does not answer or vote: m3",
             "controllers: could not check: m3; not seen running: kube-controller-manager-m3, kube-scheduler-m3",
-            "nodes: could not check: m3; no report seen since its boot: m3",
+            "nodes: could not check: m3; no recent report from kubelet: m3",
             "DNS: could not check: m3; coredns 3 of 4; not ready on: m3",
             "kube-proxy: could not check: m3; not seen running: m3",
         ]

@@ -17,6 +17,8 @@ pub struct Etcd {
     pub cluster: u64,
     /// Each member's status, by node ([`Plan::members`]).
     pub statuses: BTreeMap<NodeName, MemberStatus>,
+    /// Why the first member without a status has given none.
+    pub error: Option<String>,
     /// The disks of the nodes that have data. They are checked only once a wait for the quorum has failed.
     pub disks: BTreeMap<NodeName, MemberDisk>,
 }

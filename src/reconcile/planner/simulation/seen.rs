@@ -101,6 +101,7 @@ impl Model {
                 ..MemberStatus::default()
             };
             Some(MemberAnswers {
+                error: None,
                 node: name.clone(),
                 status: Some(status),
                 own: Some(list.clone()),
