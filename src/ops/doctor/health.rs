@@ -4,7 +4,7 @@ use regent_infra::host_checks::{State, doubtful, finding, fine, missing};
 use regent_reconcile::{Check, CheckKind, Diagnosis, Lead};
 use regent_verify::availability::ClusterFinding;
 
-/// Adds a finding for each check. A failing check replaces a content finding on its subject, and follows any other.
+/// Adds a finding for each check. A failing check replaces an `ok` finding on its subject, and follows any other.
 pub(super) fn add(
     findings: &mut Vec<ClusterFinding>,
     checks: Vec<Check>,

@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use regent_model::plan::Plan;
+use regent_model::plan::render::balancer::Balancer;
 use serde::Serialize;
 
 use super::Diagnosis;
@@ -36,7 +37,8 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         CheckKind::LoadBalancer,
         &[
             "`regent logs NODE --unit haproxy` says why a load balancer leaves a server out",
-            "`regent ssh NODE 'ip address; ip route; nft list ruleset'` shows the network at either end",
+            "`regent ssh NODE 'echo show servers state | socat - SOCKET'` shows each server's address and state as haproxy has them now",
+            "`regent ssh NODE 'ip address; ip route; nft list ruleset'` shows its network; the fault may also be in the server's",
         ],
     ),
     (
@@ -150,6 +152,11 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
         let problem = results.find_map(|it| it.problem.as_ref().filter(|it| *it != UNKNOWN))?;
         let node = node_of(plan, problem).unwrap_or("NODE");
+        let socket = plan
+            .indexed()
+            .named(node)
+            .or_else(|| plan.load_balancers().next())
+            .map_or("SOCKET", |it| Balancer::of(it).socket);
         let known = KNOWN_ERRORS.iter().filter(|(kind, parts, _)| {
             kind == check && parts.iter().any(|it| problem.contains(it))
         });
@@ -160,7 +167,9 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
             .chain(places.iter().copied());
         Some(Lead {
             check: *check,
-            steps: steps.map(|step| step.replace("NODE", node)).collect(),
+            steps: steps
+                .map(|step| step.replace("SOCKET", socket).replace("NODE", node))
+                .collect(),
         })
     });
     leads.collect()

@@ -56,5 +56,5 @@ nft list tables 2>/dev/null | while read -r _ family table; do
 	case $table in kube-proxy | cni*) echo "nftables: table $family $table" && continue ;; esac
 	nft --stateless --terse list table "$family" "$table" | grep -v -e '[{}]$' -e 'policy accept;$' | of "nftables table $table"
 done
-sysctl net.ipv4.conf.all net.ipv4.ip_local_port_range net.bridge 2>/dev/null | tr '\t' ' ' | of sysctl
+sysctl --all --pattern '^net\.(ipv4\.(conf\.all\.|ip_)|bridge\.)' 2>/dev/null | tr '\t' ' ' | of sysctl
 exit 0

@@ -271,6 +271,20 @@ fn a_lead_between_two_nodes_starts_at_the_one_that_is_not_reached() {
 }
 
 #[test]
+fn a_lead_for_a_load_balancer_names_its_socket() {
+    let mut case = Case::new();
+    let problem = "lb1: server not up: m1".into();
+    case.observed
+        .checks
+        .push(CheckKind::LoadBalancer.result(Some(problem)));
+    let steps = leads(&case.plan, &case.observed, &[])[0].steps.concat();
+    assert_contains(
+        &steps,
+        "ssh lb1 'echo show servers state | socat - /run/haproxy/admin.sock'",
+    );
+}
+
+#[test]
 fn a_check_that_could_not_run_gets_no_lead() {
     let mut case = Case::new();
     let unknown = crate::observe::health::UNKNOWN.into();

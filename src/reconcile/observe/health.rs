@@ -28,7 +28,7 @@ pub(crate) use etcd::failed_members;
 const MAX_NAMED: usize = 8;
 
 /// The problem of a check that needs the API's state, and has none.
-pub(crate) const UNKNOWN: &str = "unknown, because the API does not answer";
+pub(crate) const UNKNOWN: &str = "unknown, because the check API fails";
 
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -204,7 +204,7 @@ pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
         // It reports to its own node's API server.
         _ if it.node.role == NodeRole::ControlPlane && it.all.lacks_api_server() => return None,
         _ => format!(
-            "kubelet runs, but its reports to the API fail ({})",
+            "kubelet runs, but a report to the API has failed in the last 20 s ({})",
             evidence.report_error.as_ref()?
         ),
     };
