@@ -44,8 +44,9 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::Api,
         &[
-            "`regent ssh NODE 'tail -n 20 /var/log/containers/kube-apiserver-*'` shows a server's log",
-            "`regent ssh NODE 'ip address; nft list ruleset'` shows a load balancer's addresses and firewall",
+            "`regent ssh BALANCER 'ss -ltn; echo show stat | socat - SOCKET | cut -d , -f 1,2,18'` shows whether a load balancer listens, and to which servers it passes requests",
+            "`regent ssh BALANCER 'ip address; nft list ruleset'` shows its addresses and firewall",
+            "`regent ssh CONTROL-PLANE 'tail -n 20 /var/log/containers/kube-apiserver-*'` shows an API server's log",
         ],
     ),
     (
@@ -63,6 +64,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             NEWEST_FILES,
         ],
     ),
+    (CheckKind::Kubelets, &[NEWEST_FILES]),
     (
         CheckKind::KubeProxy,
         &[
@@ -80,7 +82,6 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             WARNINGS,
         ],
     ),
-    (CheckKind::Kubelets, &[NEWEST_FILES]),
     (
         CheckKind::PodNetwork,
         &[
@@ -127,7 +128,7 @@ const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 5] = [
     (
         CheckKind::Kubelets,
         &["Forbidden"],
-        "`regent kubectl describe clusterrolebinding kubeadm:apiserver-kubelet-client` shows whom kubelets admit",
+        "`regent kubectl describe clusterrolebinding/kubeadm:apiserver-kubelet-client clusterrole/system:kubelet-api-admin` shows whom all kubelets admit, and to what; those that still work may only remember an earlier answer",
     ),
 ];
 
@@ -152,11 +153,15 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
         let problem = results.find_map(|it| it.problem.as_ref().filter(|it| *it != UNKNOWN))?;
         let node = node_of(plan, problem).unwrap_or("NODE");
-        let socket = plan
-            .indexed()
-            .named(node)
-            .or_else(|| plan.load_balancers().next())
-            .map_or("SOCKET", |it| Balancer::of(it).socket);
+        let named = plan.indexed().named(node);
+        let balancer = named.or_else(|| plan.load_balancers().next());
+        let master = plan.control_plane().next()?;
+        let words = [
+            ("NODE", Some(node)),
+            ("CONTROL-PLANE", Some(master.name.as_str())),
+            ("BALANCER", balancer.map(|it| it.name.as_str())),
+            ("SOCKET", balancer.map(|it| Balancer::of(it).socket)),
+        ];
         let known = KNOWN_ERRORS.iter().filter(|(kind, parts, _)| {
             kind == check && parts.iter().any(|it| problem.contains(it))
         });
@@ -167,12 +172,18 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
             .chain(places.iter().copied());
         Some(Lead {
             check: *check,
-            steps: steps
-                .map(|step| step.replace("SOCKET", socket).replace("NODE", node))
-                .collect(),
+            steps: steps.filter_map(|step| filled(step, &words)).collect(),
         })
     });
     leads.collect()
+}
+
+/// A step with the values of its placeholders, unless one has none, as in a cluster without a load balancer.
+fn filled(step: &str, words: &[(&str, Option<&str>)]) -> Option<String> {
+    let mut used = words.iter().filter(|(word, _)| step.contains(word));
+    used.try_fold(step.to_owned(), |text, (word, value)| {
+        Some(text.replace(word, (*value)?))
+    })
 }
 
 /// The node that a problem singles out, or else its first. Of requests through some nodes to others, it is the end that has only one,

@@ -285,6 +285,17 @@ fn a_lead_for_a_load_balancer_names_its_socket() {
 }
 
 #[test]
+fn a_failing_endpoint_leads_to_a_load_balancer_first() {
+    let mut case = Case::new();
+    case.observed
+        .checks
+        .push(CheckKind::Api.result(Some("refused".into())));
+    let steps = &leads(&case.plan, &case.observed, &[])[0].steps;
+    assert_contains(&steps[0], "`regent ssh lb1 'ss -ltn; ");
+    assert_contains(&steps[2], "`regent ssh m1 'tail ");
+}
+
+#[test]
 fn a_check_that_could_not_run_gets_no_lead() {
     let mut case = Case::new();
     let unknown = crate::observe::health::UNKNOWN.into();
