@@ -153,7 +153,7 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
         let problem = results.find_map(|it| it.problem.as_ref().filter(|it| *it != UNKNOWN))?;
         let node = node_of(plan, problem).unwrap_or("NODE");
-        let named = plan.indexed().named(node);
+        let named = plan.load_balancers().find(|it| it.name.as_str() == node);
         let balancer = named.or_else(|| plan.load_balancers().next());
         let master = plan.control_plane().next()?;
         let words = [

@@ -289,7 +289,7 @@ fn a_failing_endpoint_leads_to_a_load_balancer_first() {
     let mut case = Case::new();
     case.observed
         .checks
-        .push(CheckKind::Api.result(Some("refused".into())));
+        .push(CheckKind::Api.result(Some("refused by m2".into())));
     let steps = &leads(&case.plan, &case.observed, &[])[0].steps;
     assert_contains(&steps[0], "`regent ssh lb1 'ss -ltn; ");
     assert_contains(&steps[2], "`regent ssh m1 'tail ");
