@@ -175,8 +175,8 @@ fn table(findings: &[Finding]) -> String {
         };
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{mark:<9} {subject:<18} {what}");
-        if let Some(remedy) = remedy {
-            let _ = writeln!(text, "{:<28} → {remedy}", "");
+        for step in remedy.into_iter().flat_map(|it| it.lines()) {
+            let _ = writeln!(text, "{:<28} → {step}", "");
         }
     }
     text

@@ -147,10 +147,13 @@ fn findings(status: &reconcile::Status, verbose: bool) -> String {
         ));
     }
     let shown = status.checks.iter().filter(|it| !folded.contains(&it.kind));
-    lines.extend(shown.map(|check| match &check.problem {
-        None => format!("ok       {}\n", check.kind),
-        Some(problem) => format!("missing  {}: {problem}\n", check.kind),
-    }));
+    lines.extend(
+        shown.map(|check| match (&check.problem, check.kind.scope()) {
+            (None, None) => format!("ok       {}\n", check.kind),
+            (None, Some(scope)) => format!("ok       {}: {scope}\n", check.kind),
+            (Some(problem), _) => format!("missing  {}: {problem}\n", check.kind),
+        }),
+    );
     lines.extend(
         status
             .differences

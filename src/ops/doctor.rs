@@ -9,9 +9,10 @@ use regent_infra::host_checks::{self, Finding};
 use regent_infra::lab::Record;
 use regent_infra::provider::examine_host;
 use regent_infra::server_checks;
+use regent_infra::site::Site;
 use regent_model::config::Destination;
 use regent_model::plan::Plan;
-use regent_reconcile::{self as reconcile, Diagnosis, ObserveTimeouts};
+use regent_reconcile::{self as reconcile, ObserveTimeouts};
 use regent_verify::availability::{self, ClusterFinding};
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, ownership, servers};
@@ -91,55 +92,49 @@ pub fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<ClusterFindi
         session
             .events
             .note(format!("checking the cluster of {}", session.file));
-        let kubeconfig = site.kubeconfig();
-        let access = Access {
-            kubeconfig: Some(&kubeconfig),
-            context: None,
-        };
-        // If the API does not answer, the nodes' disks may show why.
-        let examined = examine_api(access, Some(&site.plan)).await;
-        let (mut findings, failure) = match examined {
-            Ok(findings) => (findings, None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
-        // The API shows neither a variable of etcd nor an external member.
-        let unsynced = availability::members_without_fsync(&site).await;
-        if let Some(fsync) = availability::examine_fsync(&unsynced) {
-            findings.retain(|it| it.finding.subject != fsync.subject);
-            findings.push(fsync.into());
-        }
-        let api = access.connect().await.ok();
-        let timeouts = ObserveTimeouts::of(&site.plan);
-        let mut observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
-        reconcile::add_end_to_end_checks(&site, api.as_ref(), &mut observed).await;
-        // The check of the API reports its silence itself.
-        let failure = failure.filter(|_| observed.api.observation().is_some());
-        let expired = check_admin_kubeconfig(&kubeconfig).err();
-        if let Some(error) = expired.map(CommandError::from).or(failure) {
-            let remedy = "`regent status` says what to do first";
-            let state = host_checks::missing(error.summary(), remedy);
-            findings.insert(0, host_checks::finding("API", state).into());
-        }
-        let disks = reconcile::examine_disks(&site.plan, &observed);
-        let timers = availability::examine_etcd_timers(&site).await;
-        let timers = timers
-            .into_iter()
-            .chain(availability::examine_failover(&site.plan));
-        findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
-        let diagnoses = reconcile::diagnose(&site, &observed).await;
-        let differences = reconcile::differences(&site, &observed, &diagnoses).await;
-        let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
-        health::add(&mut findings, observed.checks, |check| {
-            health::with_leads(&leads, check)
-        });
-        let (causes, warnings): (Vec<_>, Vec<_>) =
-            diagnoses.into_iter().partition(Diagnosis::is_cause);
-        let causes = causes.into_iter().map(health::of_diagnosis);
-        findings.splice(..0, causes.chain(health::of_differences(&differences)));
-        findings.extend(warnings.into_iter().map(health::of_diagnosis));
-        findings.sort_by_key(|it| it.prediction.is_some());
-        Ok(findings)
+        examine_site(&site).await
     })
+}
+
+/// Examines the file's cluster through its API and on its nodes.
+async fn examine_site(site: &Site) -> Result<Vec<ClusterFinding>, CommandError> {
+    let kubeconfig = site.kubeconfig();
+    let access = Access {
+        kubeconfig: Some(&kubeconfig),
+        context: None,
+    };
+    // If the API does not answer, the nodes' disks may show why.
+    let examined = examine_api(access, Some(&site.plan)).await;
+    let (mut findings, failure) = match examined {
+        Ok(findings) => (findings, None),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    // The API shows neither a variable of etcd nor an external member.
+    let unsynced = availability::members_without_fsync(site).await;
+    if let Some(fsync) = availability::examine_fsync(&unsynced) {
+        findings.retain(|it| it.finding.subject != fsync.subject);
+        findings.push(fsync.into());
+    }
+    let api = access.connect().await.ok();
+    let timeouts = ObserveTimeouts::of(&site.plan);
+    let mut observed = reconcile::observe(site, api.as_ref(), timeouts).await?;
+    reconcile::add_end_to_end_checks(site, api.as_ref(), &mut observed).await;
+    // The check of the API reports its silence itself.
+    let failure = failure.filter(|_| observed.api.observation().is_some());
+    let expired = check_admin_kubeconfig(&kubeconfig).err();
+    if let Some(error) = expired.map(CommandError::from).or(failure) {
+        let remedy = "`regent status` says what to do first";
+        let state = host_checks::missing(error.summary(), remedy);
+        findings.insert(0, host_checks::finding("API", state).into());
+    }
+    let disks = reconcile::examine_disks(&site.plan, &observed);
+    let timers = availability::examine_etcd_timers(site).await;
+    let timers = timers
+        .into_iter()
+        .chain(availability::examine_failover(&site.plan));
+    findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
+    health::add_diagnosed(&mut findings, site, observed).await;
+    Ok(findings)
 }
 
 /// Examines a cluster through its API. `plan` is the running one, if regent manages the cluster.

@@ -368,7 +368,7 @@ fn etcd(cluster: &ObservedCluster) -> State {
         ),
         (false, spare) => missing(
             format!(
-                "{} is not ready; ready members: {ready}, quorum: {needed}{}",
+                "the pod {} is not ready; ready members: {ready}, quorum: {needed}{}",
                 unready.join(", "),
                 if spare {
                     ""

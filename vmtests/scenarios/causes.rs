@@ -125,6 +125,11 @@ pub fn small_accidents_are_named(lab: &Lab) -> Result {
             "pkill -STOP -x kube-apiserver",
             "cause    m3: kube-apiserver is paused",
         ),
+        (
+            "lb2",
+            "echo disable frontend kubernetes | socat - /run/haproxy/admin.sock",
+            "cause    lb2: haproxy's frontend has been disabled",
+        ),
         ("w2", "pkill -STOP -x kubelet", "w2: kubelet is paused"),
         (
             "w1",

@@ -65,13 +65,13 @@ impl Kubernetes {
     pub async fn reach_kubelet(&self, node: &str) -> Result<(), KubernetesError> {
         let path = format!("/api/v1/nodes/{node}/proxy/healthz");
         let health = self.text(&path).await;
-        health.map(drop).map_err(failed("reach the kubelet"))
+        health.map(drop).map_err(failed("get the kubelet's health"))
     }
 
     /// Sends a pod's readiness probe through the API server. A pod that has been deleted meanwhile is no error.
     pub async fn reach_pod(&self, pod: &ProbedPod) -> Result<(), KubernetesError> {
         let answer = if_found(self.text(&pod.proxy_path).await);
-        answer.map(drop).map_err(failed("reach the pod"))
+        answer.map(drop).map_err(failed("get the pod's health"))
     }
 
     /// Lists the Ready DNS pods that have an HTTP readiness probe.

@@ -1,8 +1,25 @@
 //! Shows the health checks of `up` and `status` among the findings of `regent doctor --cluster`.
 
 use regent_infra::host_checks::{State, doubtful, finding, fine, missing};
-use regent_reconcile::{Check, CheckKind, Diagnosis, Lead};
+use regent_infra::site::Site;
+use regent_reconcile::{self as reconcile, Check, CheckKind, Diagnosis, Lead, ObservedState};
 use regent_verify::availability::ClusterFinding;
+
+/// Puts the causes first, and adds the checks and the warnings.
+pub(super) async fn add_diagnosed(
+    findings: &mut Vec<ClusterFinding>,
+    site: &Site,
+    observed: ObservedState,
+) {
+    let diagnoses = reconcile::diagnose(site, &observed).await;
+    let differences = reconcile::differences(site, &observed, &diagnoses).await;
+    let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
+    let (causes, warnings): (Vec<_>, Vec<_>) = diagnoses.into_iter().partition(Diagnosis::is_cause);
+    let causes = causes.into_iter().map(of_diagnosis);
+    findings.splice(..0, causes.chain(of_differences(&differences)));
+    findings.extend(warnings.into_iter().map(of_diagnosis));
+    add(findings, observed.checks, |check| with_leads(&leads, check));
+}
 
 /// Adds a finding for each check. A failing check replaces an `ok` finding on its subject, and follows any other.
 pub(super) fn add(
@@ -12,7 +29,7 @@ pub(super) fn add(
 ) {
     for check in checks {
         let state = match &check.problem {
-            None => fine("healthy"),
+            None => fine(check.kind.scope().unwrap_or("healthy")),
             Some(problem) => missing(problem, remedy(check.kind)),
         };
         let subject = check.kind.name();
@@ -28,7 +45,7 @@ pub(super) fn add(
     findings.sort_by_key(|it| it.prediction.is_some());
 }
 
-pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
+fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
     let state = match diagnosis.is_cause() {
         true => missing(diagnosis.summary(), diagnosis.remedy),
         false => doubtful(diagnosis.summary(), diagnosis.remedy),
@@ -36,7 +53,7 @@ pub(super) fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
     finding(diagnosis.rule, state).into()
 }
 
-pub(super) fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
+fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
     let state = doubtful(
         differences.join("; "),
         "these nodes differ from the others of their role, which may be why a check fails, or harmless",
@@ -45,9 +62,9 @@ pub(super) fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
 }
 
 /// The remedy for a check of a cluster whose nodes regent has examined.
-pub(super) fn with_leads(leads: &[Lead], check: CheckKind) -> String {
+fn with_leads(leads: &[Lead], check: CheckKind) -> String {
     match leads.iter().find(|it| it.check == check) {
-        Some(lead) => lead.steps.join("; "),
+        Some(lead) => lead.steps.join("\n"),
         None => "`regent status` says what to do first".to_owned(),
     }
 }

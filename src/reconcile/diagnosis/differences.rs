@@ -13,7 +13,7 @@ use super::evidence::quote;
 use crate::{ObserveTimeouts, ObservedState};
 
 /// The most differences that are shown for one node, and for all.
-const MAX_OF_NODE: usize = 3;
+const MAX_OF_NODE: usize = 4;
 const MAX_OF_ALL: usize = 9;
 
 /// One line for each difference. Nothing while every check passes, or if a cause has a known repair.
@@ -92,20 +92,23 @@ fn outliers(group: &[Settings<'_>], others: &[&Settings<'_>]) -> Vec<String> {
         let name = &node.name;
         let has = rare.iter().filter_map(|(key, _)| {
             let line = quote(lines.get(**key)?)?;
-            Some(match (group, others) {
+            let text = match (group, others) {
                 ([one, other], []) => {
                     let peer = if one.node.name == *name { other } else { one };
                     format!("{name} has, and {} lacks, {line}", peer.node.name)
                 }
                 _ => format!("only {name} has {line}"),
-            })
+            };
+            Some((**key, text))
         });
         let lacking = common.iter().filter(|(key, _)| !lines.contains_key(**key));
-        let lacks = lacking.filter_map(|(_, (_, holder, line))| {
+        let lacks = lacking.filter_map(|(key, (_, holder, line))| {
             let line = quote(&translated(line, holder, node))?;
-            Some(format!("only {name} lacks {line}"))
+            Some((**key, format!("only {name} lacks {line}")))
         });
-        found.extend(has.chain(lacks).take(MAX_OF_NODE));
+        // A changed line then stands beside its usual form.
+        let sorted = BTreeMap::from_iter(has.chain(lacks));
+        found.extend(sorted.into_values().take(MAX_OF_NODE));
     }
     found
 }

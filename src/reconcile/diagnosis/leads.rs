@@ -15,6 +15,9 @@ use crate::{CheckKind, ObservedState, planner};
 /// Most failures follow an edit.
 const NEWEST_FILES: &str = "`regent ssh NODE 'find /etc /opt/cni /var/lib/kubelet/*.* -type f -printf \"%C+ %p\\n\" | sort | tail'` lists a node's latest edits";
 
+/// The same for the API. Its latest change has the highest resource version.
+const NEWEST_OBJECTS: &str = "`regent kubectl --namespace kube-system get configmaps,services,networkpolicies,daemonsets,deployments,roles,rolebindings,clusterroles,clusterrolebindings --sort-by .metadata.resourceVersion --output name | tail -n 5` lists the cluster's latest changes, the newest last";
+
 const WARNINGS: &str = "`regent kubectl --namespace kube-system events --types Warning` has the latest problems at its end";
 
 /// Where each check's reasons show. A check that stands higher may be why a lower one fails.
@@ -55,6 +58,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             "`regent kubectl describe node NODE` has its conditions",
             "`regent logs NODE --unit kubelet --unit containerd` has their errors",
             NEWEST_FILES,
+            NEWEST_OBJECTS,
         ],
     ),
     (
@@ -64,13 +68,14 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             NEWEST_FILES,
         ],
     ),
-    (CheckKind::Kubelets, &[NEWEST_FILES]),
+    (CheckKind::Kubelets, &[NEWEST_FILES, NEWEST_OBJECTS]),
     (
         CheckKind::KubeProxy,
         &[
             "`regent kubectl --namespace kube-system describe daemonset kube-proxy` says on which nodes it may run",
             "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-proxy --prefix --tail 30` has its errors",
             WARNINGS,
+            NEWEST_OBJECTS,
         ],
     ),
     (
@@ -80,6 +85,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             "`regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns --output wide` shows where it fails, and since when (after a repair, a pod may take a minute); if on one node only, look at that node's network and runtime",
             "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
             WARNINGS,
+            NEWEST_OBJECTS,
         ],
     ),
     (
@@ -95,6 +101,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             "`regent kubectl --namespace kube-system describe service/kube-dns configmap/coredns` shows the Service's endpoints and CoreDNS's configuration",
             "`regent kubectl --namespace kube-system logs --selector 'k8s-app in (kube-dns, kube-proxy)' --prefix --tail 30` has the errors of CoreDNS and kube-proxy",
             "`regent ssh NODE 'ip route; nft list ruleset'` shows a node's routes and rules",
+            NEWEST_OBJECTS,
         ],
     ),
     (

@@ -19,8 +19,8 @@ lines_of() {
 }
 
 for file in /var/lib/kubelet/config.yaml /etc/kubernetes/manifests/* \
-	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf /etc/systemd/system/kubelet.service.d/* \
-	/etc/systemd/system/containerd.service.d/* /etc/systemd/system/haproxy.service.d/* /etc/systemd/system/keepalived.service.d/*; do
+	/etc/containerd/config.toml /etc/hosts /etc/resolv.conf \
+	$(systemctl show --property DropInPaths --value kubelet containerd haproxy keepalived); do
 	# Each member has the list of the time when it joined. A variable's value or a registry's login may be a secret.
 	[ ! -f "$file" ] || grep -v -E -e '--initial-cluster(-state)?=' -e '^[ -]*value:' -e '^\s*(auth|password|identitytoken)\s*=' "$file" | lines_of "$file"
 done
@@ -33,6 +33,11 @@ done
 for file in ca.crt front-proxy-ca.crt etcd/ca.crt sa.pub; do
 	cksum <"$REGENT_PKI/$file" | of "checksum of $REGENT_PKI/$file"
 done 2>/dev/null
+for file in "$REGENT_PKI"/apiserver*.crt "$REGENT_PKI"/front-proxy-client.crt "$REGENT_PKI"/etcd/peer.crt "$REGENT_PKI"/etcd/server.crt; do
+	[ ! -f "$file" ] || openssl x509 -in "$file" -noout -issuer -subject -ext subjectAltName,extendedKeyUsage | grep -v '^X509' |
+		sed 's/IP Address:/IP:/g' | tr , '\n' | of "in the certificate $file"
+done 2>/dev/null
+findmnt --raw --noheadings --output TARGET,FSTYPE | grep -E '^/(etc|opt|usr|var)/' | grep -v -E '/(pods|plugins|containerd)/' | of mount
 find /opt/cni/bin /etc/cni/net.d "$REGENT_PKI" -type f \( -empty -printf '%p, empty\n' -o -perm -u+x -printf '%p, executable\n' -o -print \) 2>/dev/null | of file
 
 # Pods come and go, and keepalived moves its address.
@@ -43,6 +48,7 @@ ip -oneline link | grep ' veth' | grep -q -v ' master ' && echo "link: a pod's v
 ip -4 route | others | of route
 ip -4 route | grep -c ' via ' | of 'routes with a gateway'
 ip -4 rule | tr '\t' ' ' | of 'routing rule'
+ip xfrm policy 2>/dev/null | grep '^src' | of 'IPsec policy'
 # A tunnel has one for each other node, with that node's own MAC address.
 ip -4 neighbour show nud permanent | sed -E '/ dev (flannel|vxlan)/s/ lladdr [^ ]*//' | of 'fixed neighbour'
 tc qdisc 2>/dev/null | others | grep -v ' noqueue ' | of 'traffic control'
@@ -56,5 +62,5 @@ nft list tables 2>/dev/null | while read -r _ family table; do
 	case $table in kube-proxy | cni*) echo "nftables: table $family $table" && continue ;; esac
 	nft --stateless --terse list table "$family" "$table" | grep -v -e '[{}]$' -e 'policy accept;$' | of "nftables table $table"
 done
-sysctl --all --pattern '^net\.(ipv4\.(conf\.all\.|ip_)|bridge\.)' 2>/dev/null | tr '\t' ' ' | of sysctl
+sysctl --all --pattern '^net\.(ipv4\.(conf\.|ip_)|bridge\.)' 2>/dev/null | others | tr '\t' ' ' | of sysctl
 exit 0

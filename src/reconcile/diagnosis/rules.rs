@@ -137,6 +137,7 @@ const RULES: &[(&str, Explains, Test)] = &[
         OfNode(node::expired_certificates),
     ),
     ("service-down", All, OfNode(programs::stopped_unit)),
+    ("balancer-closed", All, OfNode(programs::closed_balancer)),
     ("component-paused", All, OfNode(programs::paused_component)),
     ("component-missing", All, OfNode(programs::missing_manifest)),
     ("component-down", All, OfNode(programs::failed_component)),

@@ -1,3 +1,6 @@
+mod of_differences;
+mod of_leads;
+
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
@@ -7,7 +10,6 @@ use regent_infra::lab::ActiveFault;
 use regent_infra::provider::DomainState;
 use regent_model::config::Driver;
 use regent_model::fixture::planned;
-use regent_model::plan::NodePlan;
 
 use super::*;
 use crate::fixture::{api, assert_contains, guest};
@@ -171,6 +173,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().prints("w1", r#"unit=kubelet activating E0105 03:00:31.38 18 run.go:72] "command failed" err="failed to run Kubelet: running with swap on is not supported""#),
         new().prints("w1", "unit=kubelet failed E0105 03:00:31.38 18 kubelet.go:1] something `new`"),
         new().prints("w1", "unit=kubelet paused"),
+        new().with(|it| guest(&mut it.observed, "lb1").is_closed = true),
         new().prints("m2", "process=kube-controller-manager T"),
         new().with(|it| assert!(guest(&mut it.observed, "m2").kubeadm.files.remove("manifests/etcd.yaml"))),
         new().exits("m2", "etcd", "Error", TORN),
@@ -230,82 +233,6 @@ fn each_rule_names_its_cause_and_nothing_else() {
 }
 
 #[test]
-fn a_failing_check_without_a_cause_gets_a_lead() {
-    let found = |mut case: Case| {
-        let failing = [CheckKind::Services, CheckKind::Kubelets]
-            .map(|it| it.result(Some("fails through m1, m2 for pods on w1: refused".into())));
-        case.observed.checks.extend(failing);
-        leads(&case.plan, &case.observed, &case.while_healthy())
-    };
-    let advises_up = |lead: &Lead| lead.steps.iter().any(|it| it.contains("regent up"));
-    let leads = found(Case::new());
-    assert_eq!(
-        Vec::from_iter(leads.iter().map(|it| it.check)),
-        [CheckKind::Kubelets, CheckKind::Services]
-    );
-    assert_contains(&leads[0].steps[0], "`regent ssh w1 'ss ");
-    assert!(!leads.iter().any(advises_up), "{leads:?}");
-    let repairable = Case::new().with(|it| it.node("m2").control_plane = false);
-    assert!(advises_up(&found(repairable)[0]));
-    assert_eq!(found(Case::new().prints("m2", "process=etcd T")), []);
-}
-
-#[test]
-fn a_lead_names_the_node_of_a_static_pod() {
-    let mut case = Case::new();
-    let missing = CheckKind::Controllers.result(Some("not seen running: kube-scheduler-m2".into()));
-    case.observed.checks.push(missing);
-    let leads = leads(&case.plan, &case.observed, &[]);
-    assert_contains(&leads[0].steps[0], "`regent logs m2 ");
-}
-
-#[test]
-fn a_lead_between_two_nodes_starts_at_the_one_that_is_not_reached() {
-    let mut case = Case::new();
-    let problem = "fails through m3 for pods on w1: timed out".into();
-    case.observed
-        .checks
-        .push(CheckKind::Kubelets.result(Some(problem)));
-    let leads = leads(&case.plan, &case.observed, &[]);
-    assert_contains(&leads[0].steps[0], "`regent ssh w1 ");
-}
-
-#[test]
-fn a_lead_for_a_load_balancer_names_its_socket() {
-    let mut case = Case::new();
-    let problem = "lb1: server not up: m1".into();
-    case.observed
-        .checks
-        .push(CheckKind::LoadBalancer.result(Some(problem)));
-    let steps = leads(&case.plan, &case.observed, &[])[0].steps.concat();
-    assert_contains(
-        &steps,
-        "ssh lb1 'echo show servers state | socat - /run/haproxy/admin.sock'",
-    );
-}
-
-#[test]
-fn a_failing_endpoint_leads_to_a_load_balancer_first() {
-    let mut case = Case::new();
-    case.observed
-        .checks
-        .push(CheckKind::Api.result(Some("refused by m2".into())));
-    let steps = &leads(&case.plan, &case.observed, &[])[0].steps;
-    assert_contains(&steps[0], "`regent ssh lb1 'ss -ltn; ");
-    assert_contains(&steps[2], "`regent ssh m1 'tail ");
-}
-
-#[test]
-fn a_check_that_could_not_run_gets_no_lead() {
-    let mut case = Case::new();
-    let unknown = crate::observe::health::UNKNOWN.into();
-    case.observed
-        .checks
-        .push(CheckKind::Dns.result(Some(unknown)));
-    assert_eq!(leads(&case.plan, &case.observed, &[]), []);
-}
-
-#[test]
 fn a_large_disk_is_low_only_where_kubelet_evicts_for_it() {
     let warnings = [Driver::Lxc, Driver::Qemu].map(|driver| {
         let case = Case::new().prints("m2", "disk=rw 252000000000 43000000000 0 0 /var/log");
@@ -354,81 +281,6 @@ fn coredns_is_no_cause_while_kube_proxy_fails() {
     let case = Case::new().with_failing_pod("CrashLoopBackOff");
     let case = case.with(|it| it.observed.checks.push(missing));
     assert_eq!(case.while_failing(), []);
-}
-
-#[test]
-fn only_a_setting_that_sets_one_node_apart_is_shown() {
-    let plan = Case::new().plan;
-    let settings = |edits: [(&str, &str); 2]| {
-        let each = plan.nodes.iter().map(|node| {
-            let edit = edits.iter().find(|it| it.0 == node.name.as_str());
-            let (name, address, pods) = (
-                &node.name,
-                node.address,
-                node.pod_subnet.unwrap_or(plan.network.pod_subnet),
-            );
-            let edit = edit.map_or("flag: --a=1", |it| it.1);
-            (
-                node,
-                format!(
-                    "flag: --name={name} --url=https://{address}:1\nroute: {} dev a\n{edit}",
-                    pods.addr()
-                ),
-            )
-        });
-        differences::compare(&plan, &Vec::from_iter(each))
-    };
-    assert_eq!(settings([("", ""); 2]), [""; 0]);
-    assert_eq!(
-        settings([("w2", "flag: --a=2"), ("", "")]),
-        ["only w2 has flag: --a=2", "only w2 lacks flag: --a=1"]
-    );
-    assert_eq!(
-        settings([
-            ("m2", "flag: --a=2"),
-            ("w1", "flag: --a=1\nflag: --password=hunter22")
-        ]),
-        [
-            "only m2 has flag: --a=2",
-            "only m2 lacks flag: --a=1",
-            "only w1 has flag: --password=[secret]"
-        ]
-    );
-}
-
-#[test]
-fn a_missing_line_has_the_nodes_own_address() {
-    let plan = Case::new().plan;
-    let each = plan.control_plane().map(|node| match node.name.as_str() {
-        "m3" => (node, String::new()),
-        name => (node, format!("flag: {name}={}:1", node.address)),
-    });
-    assert_eq!(
-        differences::compare(&plan, &Vec::from_iter(each)),
-        ["only m3 lacks flag: m3=198.18.0.23:1"]
-    );
-}
-
-#[test]
-fn a_missing_route_leads_to_the_peer() {
-    let plan = Case::new().plan;
-    let [m1, m2, m3] = ["m1", "m2", "m3"].map(|it| plan.node(&name(it)).unwrap());
-    let route = |to: &NodePlan| format!("route: {} via {}", to.pod_subnet.unwrap(), to.address);
-    let settings = [(m1, route(m3)), (m2, route(m3)), (m3, String::new())];
-    assert_eq!(
-        differences::compare(&plan, &settings),
-        [format!("only m3 lacks {}", route(m1))]
-    );
-}
-
-#[test]
-fn of_two_nodes_alone_neither_is_called_unusual() {
-    let plan = Case::new().plan;
-    let settings = plan.workers().zip(["", "flag: --a"].map(str::to_owned));
-    assert_eq!(
-        differences::compare(&plan, &Vec::from_iter(settings)),
-        ["w2 has, and w1 lacks, flag: --a"]
-    );
 }
 
 #[test]

@@ -89,6 +89,16 @@ impl CheckKind {
         }
     }
 
+    /// What a pass shows, where the name alone promises more.
+    pub fn scope(self) -> Option<&'static str> {
+        match self {
+            Self::Controllers | Self::Dns | Self::KubeProxy => Some("the pods run"),
+            Self::Certificates => Some("none has expired"),
+            Self::ApiServers => Some("each reports that it is ready"),
+            _ => None,
+        }
+    }
+
     /// This check's result: its problem, or `None` if it passes.
     pub fn result(self, problem: Option<String>) -> Check {
         let kind = self;
@@ -273,6 +283,9 @@ fn balancer(plan: &Plan, observed: &ObservedState) -> Option<String> {
         let Some(guest) = observed.guest(&node.name) else {
             return Some(format!("{} does not answer", node.name));
         };
+        if guest.is_closed {
+            return Some(format!("{} accepts no connection", node.name));
+        }
         let down = names(plan.control_plane()).filter(|name| !guest.servers.contains(name));
         listed(&format!("{}: server not up", node.name), down)
     });
@@ -314,6 +327,15 @@ pub(crate) fn servers(csv: &str) -> BTreeSet<NodeName> {
         (up && done).then(|| server.get("svname")?.parse().ok())?
     };
     statistics(csv).filter_map(up).collect()
+}
+
+/// Whether haproxy's frontend for the API is paused or stopped. Its servers stay `UP` then.
+pub(crate) fn is_closed(csv: &str) -> bool {
+    statistics(csv).any(|row| {
+        let [proxy, part, status] = ["pxname", "svname", "status"].map(|it| row.get(it).copied());
+        (proxy, part) == (Some("kubernetes"), Some("FRONTEND"))
+            && matches!(status, Some("PAUSED" | "STOP"))
+    })
 }
 
 fn ready(observed: &ObservedState) -> Option<String> {

@@ -20,7 +20,7 @@ use super::certificates::{Certificate, Certificates, certificates};
 use crate::actions::etcd_data::EXISTING;
 use crate::actions::kubeadm::CUT_SHORT;
 use crate::actions::load_balancer::RUNS_AS_IT_IS;
-use crate::observe::health::servers;
+use crate::observe::health::{is_closed, servers};
 use crate::observe::state::kubeadm::{ETCD_CLIENT, KUBELET, all_files};
 use crate::observe::state::{Backups, Kubeadm, NodeObservation};
 
@@ -221,6 +221,7 @@ fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObser
         let all = all.into_iter();
         all.map(|one| (one.subject, one.end)).collect()
     };
+    let statistics = Vec::from_iter(of_key("servers")).join("\n");
     NodeObservation {
         configured: word("configured"),
         files: node.files.iter().map(hash).collect(),
@@ -251,7 +252,8 @@ fn parse_observation(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObser
         balancing: value("balancing")
             .and_then(|pem| certificate::fingerprint(pem.replace(',', "\n").as_bytes())),
         endpoint: value("endpoint").is_some(),
-        servers: servers(&all("servers").collect::<Vec<_>>().join("\n")),
+        servers: servers(&statistics),
+        is_closed: is_closed(&statistics),
         booted: now.and_then(|now| booted(now, value("uptime")?, value("init")?)),
         now,
         earlier_clock: now.map(|now| now.min(clock)),

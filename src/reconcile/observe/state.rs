@@ -168,6 +168,8 @@ pub struct NodeObservation {
     pub endpoint: bool,
     /// On a load balancer: the servers that are up after a completed health check.
     pub servers: BTreeSet<NodeName>,
+    /// On a load balancer: whether haproxy runs, but has been told to accept no connection.
+    pub is_closed: bool,
     /// The boot time, by the node's clock.
     pub booted: Option<Timestamp>,
     /// The current time, by the node's clock.

@@ -160,7 +160,8 @@ fn each_defect_is_named_with_what_it_means() {
     finds("endpoint", "is m2's own address", |cluster| {
         cluster.endpoint = Some("m2".to_owned());
     });
-    let what = "etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail";
+    let what =
+        "the pod etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail";
     finds("etcd", what, |cluster| {
         cluster.members[1].ready = false;
     });

@@ -1,6 +1,7 @@
 //! The rules for a node's services and static pods.
 
 use regent_model::plan::NodeRole;
+use regent_model::plan::render::balancer::Balancer;
 
 use super::Found;
 use super::node::{NodeFacts, recent_exit};
@@ -64,6 +65,19 @@ pub(super) fn stopped_unit(it: &NodeFacts<'_>) -> Option<Found> {
                 )
                 .open()
             }),
+    })
+}
+
+pub(super) fn closed_balancer(it: &NodeFacts<'_>) -> Option<Found> {
+    let socket = Balancer::of(it.node).socket;
+    let enable = it.ssh(&format!(
+        "echo enable frontend kubernetes | socat - {socket}"
+    ));
+    it.guest?.is_closed.then(|| {
+        Found::lasting(
+            "haproxy's frontend has been disabled, and accepts no connection",
+            format!("run {enable}"),
+        )
     })
 }
 

@@ -190,11 +190,14 @@ async fn services(
         let problem = Some(problem.trim()).filter(|it| !it.is_empty())?;
         let (node, address) = (&node.name, dns.ip());
         Some(format!(
-            "{node}: cannot resolve {name} through the DNS Service {address}: {problem}"
+            "{node}: cannot resolve {name} through the DNS Service {address} over UDP: {problem}"
         ))
     });
-    let problems = by_cause(join_all(queries).await.into_iter().flatten());
-    let problem = join_problems(problems.into_iter().map(Some));
+    let answers = join_all(queries).await;
+    let is_everywhere = answers.len() > 1 && answers.iter().all(Option::is_some);
+    let others = is_everywhere.then(|| "no other node was asked".to_owned());
+    let problems = by_cause(answers.into_iter().flatten());
+    let problem = join_problems(problems.into_iter().map(Some).chain([others]));
     unless_a_policy_explains(problem.map_or(Finding::Passed, Finding::Failed), api).await
 }
 

@@ -322,6 +322,16 @@ fn a_check_names_only_the_silent_nodes_that_it_concerns() {
 }
 
 #[test]
+fn a_load_balancer_that_accepts_no_connection_is_named() {
+    let mut cluster = healthy();
+    guest(&mut cluster.1, "lb1").is_closed = true;
+    assert_eq!(
+        missing(&cluster),
+        ["load balancer: lb1 accepts no connection"]
+    );
+}
+
+#[test]
 fn two_address_holders_are_named() {
     let mut cluster = healthy();
     for node in ["lb1", "m1"] {

@@ -174,6 +174,19 @@ fn a_balancer_reports_its_servers() {
     assert_eq!(guest.servers.len(), 1);
 }
 
+#[test]
+fn a_balancer_is_closed_while_its_frontend_is_paused() {
+    let is_closed = |status| {
+        let text =
+            format!("servers=# pxname,svname,status\nservers=kubernetes,FRONTEND,{status}\n");
+        parse_observation(&text, &node("lb1"), CLOCK).is_closed
+    };
+    assert_eq!(
+        ["OPEN", "PAUSED", "STOP"].map(is_closed),
+        [false, true, true]
+    );
+}
+
 /// Otherwise its kubelet would be restarted again and again, to point that file at the new endpoint.
 #[test]
 fn a_workers_copy_of_admin_conf_is_ignored() {
