@@ -58,6 +58,8 @@ pub(super) struct NodeEvidence {
     pub(super) report_error: Option<String>,
     /// The components whose manifests have changed in the last two minutes.
     pub(super) edited: Vec<String>,
+    /// Whether its API server, if it has one, is configured to encrypt what it stores.
+    pub(super) encrypts: Option<bool>,
     /// The mean time for which etcd has waited for its disk since its start.
     pub(super) fsync_seconds: Option<f64>,
     /// The mount point of the backups' directory, if that exists.
@@ -279,6 +281,7 @@ pub(super) fn parse(text: &str, asked: Timestamp) -> NodeEvidence {
         components,
         report_error: all("report-error").find_map(quote_log),
         edited: all("edited").map(str::to_owned).collect(),
+        encrypts: all("encrypts").next().map(|it| it != "0"),
         fsync_seconds: number("fsync-sum")
             .zip(fsyncs)
             .map(|(sum, count)| sum / count),

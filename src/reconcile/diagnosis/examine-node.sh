@@ -54,6 +54,9 @@ for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 	done
 done
 
+server=/etc/kubernetes/manifests/kube-apiserver.yaml
+[ ! -e $server ] || echo "encrypts=$(grep -c -e '^[ -]*--encryption-provider-config=' $server)"
+
 if [ -n "$backups" ]; then
 	# A dead network mount must not hold up the rest.
 	echo "backup-mount=$(timeout -s KILL 1 df --output=target "$backups" 2>/dev/null | sed -n 2p)"

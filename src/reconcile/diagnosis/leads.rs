@@ -16,7 +16,7 @@ use crate::{CheckKind, ObservedState, planner};
 const NEWEST_FILES: &str = "`regent ssh NODE 'find /etc /opt/cni /var/lib/kubelet/*.* -type f -printf \"%C+ %p\\n\" | sort | tail'` lists a node's latest edits";
 
 /// The same for the API. Its latest change has the highest resource version.
-const NEWEST_OBJECTS: &str = "`regent kubectl --namespace kube-system get configmaps,services,networkpolicies,daemonsets,deployments,roles,rolebindings,clusterroles,clusterrolebindings --sort-by .metadata.resourceVersion --output name | tail -n 5` lists the cluster's latest changes, the newest last";
+const NEWEST_OBJECTS: &str = "`regent kubectl --namespace kube-system get configmaps,services,networkpolicies,daemonsets,deployments,roles,rolebindings,clusterroles,clusterrolebindings --sort-by .metadata.resourceVersion --output name | tail -n 5` lists the system's objects that changed last, the newest at the end";
 
 const WARNINGS: &str = "`regent kubectl --namespace kube-system events --types Warning` has the latest problems at its end";
 
@@ -91,7 +91,7 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::PodNetwork,
         &[
-            "`regent ssh NODE 'ip route; ip link'` shows a node's routes to pods",
+            "`regent ssh NODE 'ip route; ip rule; ip link; ip xfrm policy'` shows a node's routes to pods, and what may divert from them",
             "`regent ssh NODE 'nft list ruleset'` shows the firewall, which must pass the pods' traffic or their tunnel's",
         ],
     ),
@@ -111,7 +111,12 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
 ];
 
 /// Where to look first for a check's failure, by parts of its error.
-const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 5] = [
+const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 6] = [
+    (
+        CheckKind::ApiServers,
+        &["refused", "timed out", "no answer"],
+        "if the server listens, `regent ssh NODE 'nft list ruleset | grep -E \"^table|drop|reject\"'` shows what may turn its clients away: a firewall, or kube-proxy for a Service that has the node's address",
+    ),
     (
         CheckKind::LoadBalancer,
         &["holds the endpoint"],
@@ -160,8 +165,9 @@ pub fn leads(plan: &Plan, observed: &ObservedState, diagnoses: &[Diagnosis]) -> 
         let mut results = observed.checks.iter().filter(|it| it.kind == *check);
         let problem = results.find_map(|it| it.problem.as_ref().filter(|it| *it != UNKNOWN))?;
         let node = node_of(plan, problem).unwrap_or("NODE");
-        let named = plan.load_balancers().find(|it| it.name.as_str() == node);
-        let balancer = named.or_else(|| plan.load_balancers().next());
+        let holds = |name| observed.guest(name).is_some_and(|it| it.endpoint);
+        let balancers = plan.load_balancers();
+        let balancer = balancers.min_by_key(|it| (it.name.as_str() != node, !holds(&it.name)));
         let master = plan.control_plane().next()?;
         let words = [
             ("NODE", Some(node)),

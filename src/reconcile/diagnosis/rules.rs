@@ -158,6 +158,11 @@ const RULES: &[(&str, Explains, Test)] = &[
     ("pod-refused", Pods, OfCluster(cluster::refused_pod)),
     ("pod-failing", Pods, OfCluster(cluster::failing_pod)),
     ("file-changed", Nothing, OfNode(node::changed_files)),
+    (
+        "encryption-uneven",
+        Nothing,
+        OfNode(programs::missing_encryption),
+    ),
     ("disk-low", Nothing, OfNode(resources::low_disk)),
     ("memory-low", Nothing, OfNode(resources::low_memory)),
     ("etcd-quota", Nothing, OfCluster(cluster::near_quota)),

@@ -205,6 +205,7 @@ fn each_rule_names_its_cause_and_nothing_else() {
         new().with(|it| drop(guest(&mut it.observed, "lb1").files.insert("/etc/haproxy/haproxy.cfg".into(), String::new()))),
         new().prints("m2", "disk=rw 10000000000 1500000000 0 0 /var/lib/containerd"),
         new().prints("m2", "memory=150 2048"),
+        new().prints("m1", "encrypts=0").prints("m2", "encrypts=1"),
         new().with(|it| it.member("m2").size = 1966 << 20),
         new().prints("m2", "fsync-sum=40"),
         new().with(|it| guest(&mut it.observed, "m2").backups.is_stopped = true),
@@ -260,6 +261,13 @@ fn what_needs_an_unusable_api_server_is_no_cause() {
             []
         );
     }
+}
+
+#[test]
+fn a_kubelet_that_waits_for_its_restarted_api_server_is_no_cause() {
+    let case = Case::new().with_unready_node("NodeStatusUnknown", "");
+    let case = case.prints("m2", "report-error=refused\nedited=kube-apiserver");
+    assert_eq!(case.while_failing(), []);
 }
 
 #[test]

@@ -11,7 +11,19 @@ use crate::diagnosis::messages::{Repair, recognise};
 /// No longer than the pause between two diagnoses of a wait, so that only one of them counts an exit.
 const FRESH_SECONDS: i64 = 10;
 
+/// How long after an API server's exit its node's kubelet may still suffer from that.
+const RECONNECTING_SECONDS: i64 = 120;
+
 impl NodeFacts<'_> {
+    /// Whether its API server has just been restarted. An edit of the manifest leaves no record of an exit.
+    fn has_new_api_server(&self) -> bool {
+        const NAME: &str = "kube-apiserver";
+        let server = self.components().find(|it| it.name == NAME);
+        let exit = server.and_then(|it| it.last_exit.as_ref());
+        let mut edited = self.evidence.into_iter().flat_map(|it| &it.edited);
+        exit.is_some_and(|it| it.seconds_ago < RECONNECTING_SECONDS) || edited.any(|it| it == NAME)
+    }
+
     /// The finding for a program that exits with a known message.
     fn known_error(&self, program: &str, message: &str) -> Option<Found> {
         let (meaning, repair) = recognise(message)?;
@@ -182,6 +194,18 @@ pub(super) fn failed_component(it: &NodeFacts<'_>) -> Option<Found> {
     it.components().find_map(explain)
 }
 
+/// Such a server stays ready until it restarts, and the obvious way to make the nodes alike would lose the key.
+pub(super) fn missing_encryption(it: &NodeFacts<'_>) -> Option<Found> {
+    let mut nodes = it.all.evidence.nodes.iter();
+    let (other, _) = nodes.find(|(_, node)| node.encrypts == Some(true))?;
+    (!it.evidence?.encrypts?).then(|| {
+        Found::new(
+            format!("kube-apiserver lacks --encryption-provider-config, so it cannot read what {other} encrypts"),
+            format!("unless an operation is under way, copy that flag and its file from {other}; do not remove them there, since that file has the key"),
+        )
+    })
+}
+
 /// Kubelet registers its Node only when it starts.
 pub(super) fn missing_node(it: &NodeFacts<'_>) -> Option<Found> {
     let is_missing = it.node.joins()
@@ -217,6 +241,7 @@ pub(super) fn unready_kubelet(it: &NodeFacts<'_>) -> Option<Found> {
         ),
         // It reports to its own node's API server.
         _ if it.node.role == NodeRole::ControlPlane && it.all.lacks_api_server() => return None,
+        _ if it.has_new_api_server() => return None,
         _ => format!(
             "kubelet runs, but a report to the API has failed in the last 20 s ({})",
             evidence.report_error.as_ref()?
