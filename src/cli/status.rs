@@ -160,10 +160,11 @@ fn findings(status: &reconcile::Status, verbose: bool) -> String {
             .iter()
             .map(|it| format!("unusual  {it}\n")),
     );
+    lines.extend(status.edits.iter().map(|it| format!("edited   {it}\n")));
     if let Some(reconcile::Lead { check, steps }) = &status.lead {
-        let unusual = match status.differences.is_empty() {
+        let unusual = match status.differences.is_empty() && status.edits.is_empty() {
             true => "",
-            false => " (what is unusual may be its cause, or harmless)",
+            false => " (what is unusual or was edited may be its cause, or harmless)",
         };
         lines.push(format!("look     start with the check {check}{unusual}:\n"));
         lines.extend(steps.iter().map(|step| format!("         {step}\n")));

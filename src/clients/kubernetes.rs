@@ -8,6 +8,7 @@ mod apply;
 mod backends;
 mod components;
 mod configuration;
+mod edits;
 mod endpoint;
 mod error;
 mod events;

@@ -4,6 +4,7 @@
 //! cause is one row there and one in its test.
 
 mod differences;
+mod edits;
 mod evidence;
 mod leads;
 mod messages;
@@ -16,15 +17,17 @@ use std::time::{Duration, Instant};
 
 use regent_infra::site::Site;
 use regent_model::event::abridged;
+use regent_model::fan_out::on_nodes;
 use regent_model::name::NodeName;
-use regent_model::plan::{NodeRole, Plan};
+use regent_model::plan::{NodePlan, NodeRole, Plan};
 use serde::Serialize;
 
 pub use self::differences::differences;
+pub use self::edits::edits;
 pub(crate) use self::evidence::Evidence;
 pub use self::leads::{Lead, leads};
 pub(crate) use self::rules::{OUT_OF_MEMORY, apply};
-use crate::{CheckKind, ObservedState};
+use crate::{CheckKind, ObserveTimeouts, ObservedState};
 
 /// The advice for a node that answers on SSH, but whose state cannot be read.
 pub(crate) fn why_it_may_hang(node: &NodeName) -> String {
@@ -109,6 +112,27 @@ impl Diagnosis {
 pub async fn diagnose(site: &Site, observed: &ObservedState) -> Vec<Diagnosis> {
     let evidence = Box::pin(Evidence::collect(site, observed)).await;
     apply(&site.plan, observed, &evidence)
+}
+
+/// Whether a check fails, and no cause has a known repair.
+fn is_unexplained(observed: &ObservedState, diagnoses: &[Diagnosis]) -> bool {
+    !observed.healthy() && !diagnoses.iter().any(|it| it.is_cause() && !it.is_open)
+}
+
+/// Runs a script on the nodes that were observed, and returns the output of those that answer in time.
+async fn ask_nodes<'a>(
+    site: &'a Site,
+    observed: &ObservedState,
+    script: &str,
+) -> Vec<(&'a NodePlan, String)> {
+    let limit = ObserveTimeouts::for_status(&site.plan).node;
+    let nodes = site.plan.nodes.iter();
+    let answering = nodes.filter(|node| observed.guest(&node.name).is_some());
+    let asked = answering.map(async |node| {
+        let script = site.node(&node.name)?.script(script.to_owned());
+        Some((node, script.deadline(limit).run().await.ok()?))
+    });
+    on_nodes(asked).await.into_iter().flatten().collect()
 }
 
 /// Only the causes.

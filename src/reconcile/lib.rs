@@ -36,7 +36,7 @@ pub use actions::images::{import_everywhere, import_own_archive};
 pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
 pub use actions::twin::separate_twin_secrets;
 pub use control_loop::{Outcome, check_reachable, unreachable};
-pub use diagnosis::{Diagnosis, Lead, Severity, diagnose, differences, leads};
+pub use diagnosis::{Diagnosis, Lead, Severity, diagnose, differences, edits, leads};
 pub use error::ReconcileError;
 pub use observe::disks::examine_disks;
 pub use observe::health::CheckKind;

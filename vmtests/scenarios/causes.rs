@@ -198,15 +198,8 @@ pub fn an_unknown_edit_shows_as_the_only_difference(lab: &Lab) -> Result {
                 .map(|line| format!("unusual  only w1 has a line in {FILE}{line}")),
         &status,
     )?;
-    contains(
-        lab.shell(
-            status
-                .split('`')
-                .find(|it| it.contains("find /etc"))
-                .ok_or("no command")?,
-        )?,
-        FILE,
-    )?;
+    let edit = status.lines().find(|line| line.starts_with("edited"));
+    contains(edit.ok_or(status.clone())?, &format!(" ago: {FILE} on w1"))?;
     lab.ssh(
         "w1",
         &format!("sed -i -e '$d' -e '/^  format: text$/d' {FILE}; systemctl restart kubelet"),

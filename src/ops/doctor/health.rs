@@ -13,10 +13,15 @@ pub(super) async fn add_diagnosed(
 ) {
     let diagnoses = reconcile::diagnose(site, &observed).await;
     let differences = reconcile::differences(site, &observed, &diagnoses).await;
+    let edits = reconcile::edits(site, &observed, &diagnoses).await;
     let leads = reconcile::leads(&site.plan, &observed, &diagnoses);
     let (causes, warnings): (Vec<_>, Vec<_>) = diagnoses.into_iter().partition(Diagnosis::is_cause);
     let causes = causes.into_iter().map(of_diagnosis);
-    findings.splice(..0, causes.chain(of_differences(&differences)));
+    let clues = [
+        of_clues("unusual", &differences),
+        of_clues("edited", &edits),
+    ];
+    findings.splice(..0, causes.chain(clues.into_iter().flatten()));
     findings.extend(warnings.into_iter().map(of_diagnosis));
     add(findings, observed.checks, |check| with_leads(&leads, check));
 }
@@ -53,12 +58,12 @@ fn of_diagnosis(diagnosis: Diagnosis) -> ClusterFinding {
     finding(diagnosis.rule, state).into()
 }
 
-fn of_differences(differences: &[String]) -> Option<ClusterFinding> {
+fn of_clues(subject: &'static str, clues: &[String]) -> Option<ClusterFinding> {
     let state = doubtful(
-        differences.join("; "),
-        "these nodes differ from the others of their role, which may be why a check fails, or harmless",
+        "one of these may be why a check fails, or all may be harmless:",
+        clues.join("\n"),
     );
-    (!differences.is_empty()).then(|| finding("unusual", state).into())
+    (!clues.is_empty()).then(|| finding(subject, state).into())
 }
 
 /// The remedy for a check of a cluster whose nodes regent has examined.

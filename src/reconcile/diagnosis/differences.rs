@@ -5,12 +5,11 @@ use std::net::Ipv4Addr;
 
 use regent_infra::node::script_file;
 use regent_infra::site::Site;
-use regent_model::fan_out::on_nodes;
 use regent_model::plan::{NodePlan, NodeRole, Plan};
 
-use super::Diagnosis;
 use super::evidence::quote;
-use crate::{ObserveTimeouts, ObservedState};
+use super::{Diagnosis, ask_nodes, is_unexplained};
+use crate::ObservedState;
 
 /// The most differences that are shown for one node, and for all.
 const MAX_OF_NODE: usize = 4;
@@ -22,23 +21,12 @@ pub async fn differences(
     observed: &ObservedState,
     diagnoses: &[Diagnosis],
 ) -> Vec<String> {
-    if observed.healthy() || diagnoses.iter().any(|it| it.is_cause() && !it.is_open) {
+    if !is_unexplained(observed, diagnoses) {
         return Vec::new();
     }
-    let limit = ObserveTimeouts::for_status(&site.plan).node;
-    let answering = site
-        .plan
-        .nodes
-        .iter()
-        .filter(|node| observed.guest(&node.name).is_some());
-    let asked = answering.map(async |node| {
-        let script = site.node(&node.name)?.script(format!(
-            ": print the settings\nset +e\n{}",
-            script_file!("print-settings.sh").plain()
-        ));
-        Some((node, script.deadline(limit).run().await.ok()?))
-    });
-    let settings = Vec::from_iter(on_nodes(asked).await.into_iter().flatten());
+    let script = script_file!("print-settings.sh").plain();
+    let script = format!(": print the settings\nset +e\n{script}");
+    let settings = ask_nodes(site, observed, &script).await;
     compare(&site.plan, &settings)
 }
 

@@ -12,11 +12,7 @@ use crate::control_loop::Outcome;
 use crate::observe::health::{CONTROLLERS, UNKNOWN};
 use crate::{CheckKind, ObservedState, planner};
 
-/// Most failures follow an edit.
-const NEWEST_FILES: &str = "`regent ssh NODE 'find /etc /opt/cni /var/lib/kubelet/*.* -type f -printf \"%C+ %p\\n\" | sort | tail'` lists a node's latest edits";
-
-/// The same for the API. Its latest change has the highest resource version.
-const NEWEST_OBJECTS: &str = "`regent kubectl --namespace kube-system get configmaps,services,networkpolicies,daemonsets,deployments,roles,rolebindings,clusterroles,clusterrolebindings --sort-by .metadata.resourceVersion --output name | tail -n 5` lists the system's objects that changed last, the newest at the end";
+const MANAGER: &str = "`regent kubectl --namespace kube-system logs --selector component=kube-controller-manager --prefix --tail 15` has the errors of the controller manager, which keeps pods and endpoints up to date";
 
 const WARNINGS: &str = "`regent kubectl --namespace kube-system events --types Warning` has the latest problems at its end";
 
@@ -24,16 +20,12 @@ const WARNINGS: &str = "`regent kubectl --namespace kube-system events --types W
 const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::Etcd,
-        &[
-            "`regent ssh NODE 'tail -n 20 /var/log/containers/etcd-*'` shows a member's log",
-            NEWEST_FILES,
-        ],
+        &["`regent ssh NODE 'tail -n 20 /var/log/containers/etcd-*'` shows a member's log"],
     ),
     (
         CheckKind::ApiServers,
         &[
             "`regent ssh NODE 'tail -n 20 /var/log/containers/kube-apiserver-*; ss -ltn'` shows a server's log, and where it listens",
-            NEWEST_FILES,
         ],
     ),
     (
@@ -57,25 +49,24 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
         &[
             "`regent kubectl describe node NODE` has its conditions",
             "`regent logs NODE --unit kubelet --unit containerd` has their errors",
-            NEWEST_FILES,
-            NEWEST_OBJECTS,
         ],
     ),
     (
         CheckKind::Controllers,
+        &["`regent logs NODE --unit kubelet` says why a static pod does not start"],
+    ),
+    (
+        CheckKind::Kubelets,
         &[
-            "`regent logs NODE --unit kubelet` says why a static pod does not start",
-            NEWEST_FILES,
+            "`regent logs NODE --unit kubelet` has its errors; if it has none, the fault may be in the API server's settings",
         ],
     ),
-    (CheckKind::Kubelets, &[NEWEST_FILES, NEWEST_OBJECTS]),
     (
         CheckKind::KubeProxy,
         &[
             "`regent kubectl --namespace kube-system describe daemonset kube-proxy` says on which nodes it may run",
             "`regent kubectl --namespace kube-system logs --selector k8s-app=kube-proxy --prefix --tail 30` has its errors",
             WARNINGS,
-            NEWEST_OBJECTS,
         ],
     ),
     (
@@ -85,7 +76,6 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
             "`regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns --output wide` shows where it fails, and since when (after a repair, a pod may take a minute); if on one node only, look at that node's network and runtime",
             "`regent kubectl --namespace kube-system describe deployment coredns` has its replicas and probes",
             WARNINGS,
-            NEWEST_OBJECTS,
         ],
     ),
     (
@@ -98,10 +88,10 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
     (
         CheckKind::Services,
         &[
-            "`regent kubectl --namespace kube-system describe service/kube-dns configmap/coredns` shows the Service's endpoints and CoreDNS's configuration",
+            "`regent kubectl --namespace kube-system describe service/kube-dns configmap/coredns --show-events` shows the Service's endpoints and events, and CoreDNS's configuration",
             "`regent kubectl --namespace kube-system logs --selector 'k8s-app in (kube-dns, kube-proxy)' --prefix --tail 30` has the errors of CoreDNS and kube-proxy",
             "`regent ssh NODE 'ip route; nft list ruleset'` shows a node's routes and rules",
-            NEWEST_OBJECTS,
+            MANAGER,
         ],
     ),
     (
@@ -111,7 +101,8 @@ const PLACES: [(CheckKind, &[&str]); 12] = [
 ];
 
 /// Where to look first for a check's failure, by parts of its error.
-const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 6] = [
+const KNOWN_ERRORS: [(CheckKind, &[&str], &str); 7] = [
+    (CheckKind::Dns, &["has not observed"], MANAGER),
     (
         CheckKind::ApiServers,
         &["refused", "timed out", "no answer"],

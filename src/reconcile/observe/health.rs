@@ -425,7 +425,7 @@ fn dns(plan: &Plan, observed: &ObservedState, api: &ApiObservation) -> Option<St
     };
     let wanted = (wanted - i32::try_from(closed).unwrap_or(0)).max(1);
     if !rollout.observed {
-        Some("the Deployment coredns has changed, and its controller has not observed the change yet".to_owned())
+        Some("the Deployment coredns has changed, and kube-controller-manager has not observed the change".to_owned())
     } else if rollout.is_held {
         Some("the rollout of coredns is paused; `regent kubectl --namespace kube-system rollout resume deployment coredns` finishes it".to_owned())
     } else if available < wanted {

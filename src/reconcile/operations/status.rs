@@ -51,6 +51,9 @@ pub struct Status {
     /// The settings in which a node differs from the others of its role, while a check fails.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
+    /// The latest edits of the nodes' files and the cluster's objects, while a check fails.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<String>,
     /// Every certificate that kubeadm and kubelets made, node by node.
     pub certificates: Vec<Expiry>,
     /// The CA certificates, each listed once. A renewal keeps them; `regent rotate ca` replaces them.
@@ -177,9 +180,14 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
         (*check != CheckKind::Etcd || observed.etcd.quorum)
             && diagnoses.iter().any(|it| it.explains(&site.plan, *check))
     };
+    let (differences, edits) = futures::join!(
+        diagnosis::differences(site, &observed, &diagnoses),
+        diagnosis::edits(site, &observed, &diagnoses),
+    );
     Status {
         symptoms: failing.filter(is_symptom).collect(),
-        differences: diagnosis::differences(site, &observed, &diagnoses).await,
+        differences,
+        edits,
         lead: diagnosis::leads(&site.plan, &observed, &diagnoses)
             .into_iter()
             .next(),
@@ -277,6 +285,7 @@ pub(crate) fn of(plan: &Plan, observed: &ObservedState) -> Status {
         symptoms: Vec::new(),
         lead: None,
         differences: Vec::new(),
+        edits: Vec::new(),
         certificates: expiries(observed, |guest| &guest.certificates).collect(),
         authorities: authorities(observed),
         behind: behind(plan, observed),

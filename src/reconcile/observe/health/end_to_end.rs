@@ -195,7 +195,9 @@ async fn services(
     });
     let answers = join_all(queries).await;
     let is_everywhere = answers.len() > 1 && answers.iter().all(Option::is_some);
-    let others = is_everywhere.then(|| "no other node was asked".to_owned());
+    let others = is_everywhere.then(|| {
+        "only control-plane nodes are asked, so the whole cluster may be affected".to_owned()
+    });
     let problems = by_cause(answers.into_iter().flatten());
     let problem = join_problems(problems.into_iter().map(Some).chain([others]));
     unless_a_policy_explains(problem.map_or(Finding::Passed, Finding::Failed), api).await
