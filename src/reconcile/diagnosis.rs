@@ -125,7 +125,8 @@ async fn ask_nodes<'a>(
     observed: &ObservedState,
     script: &str,
 ) -> Vec<(&'a NodePlan, String)> {
-    let limit = ObserveTimeouts::for_status(&site.plan).node;
+    // A missing answer changes which node counts as unusual, so a busy node is worth the wait.
+    let limit = 2 * ObserveTimeouts::for_status(&site.plan).node;
     let nodes = site.plan.nodes.iter();
     let answering = nodes.filter(|node| observed.guest(&node.name).is_some());
     let asked = answering.map(async |node| {

@@ -15,6 +15,9 @@ use crate::{ObserveTimeouts, ObservedState};
 /// The most files that are shown, and the most objects.
 const MAX_OF_KIND: usize = 4;
 
+/// Edits of one file on several nodes count as one if they are this close.
+const TOGETHER_SECONDS: i64 = 20;
+
 const DAY_SECONDS: i64 = 86_400;
 
 /// How many seconds ago something was edited, and what.
@@ -45,7 +48,7 @@ pub async fn edits(site: &Site, observed: &ObservedState, diagnoses: &[Diagnosis
     lines([of_files(lists), objects.collect()])
 }
 
-/// Joins the nodes that edited one file in the same minute as its latest edit.
+/// Names with each file the nodes on which it was edited last.
 fn of_files<'a>(lists: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Edit> {
     let mut paths: BTreeMap<&str, Vec<(i64, &str)>> = BTreeMap::new();
     for (node, list) in lists {
@@ -58,7 +61,9 @@ fn of_files<'a>(lists: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Edit> {
     }
     let edits = paths.into_iter().filter_map(|(path, nodes)| {
         let latest = nodes.iter().map(|it| it.0).min()?;
-        let together = nodes.iter().filter(|it| it.0 <= latest.saturating_add(60));
+        let together = nodes
+            .iter()
+            .filter(|it| it.0 <= latest.saturating_add(TOGETHER_SECONDS));
         let names = Vec::from_iter(together.map(|it| it.1.to_owned()));
         Some((latest, format!("{path} on {}", abridged(&names, 8))))
     });

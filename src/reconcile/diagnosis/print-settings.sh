@@ -34,8 +34,8 @@ for file in ca.crt front-proxy-ca.crt etcd/ca.crt sa.pub; do
 	cksum <"$REGENT_PKI/$file" | of "checksum of $REGENT_PKI/$file"
 done 2>/dev/null
 for file in "$REGENT_PKI"/apiserver*.crt "$REGENT_PKI"/front-proxy-client.crt "$REGENT_PKI"/etcd/peer.crt "$REGENT_PKI"/etcd/server.crt; do
-	[ ! -f "$file" ] || openssl x509 -in "$file" -noout -issuer -subject -ext subjectAltName,extendedKeyUsage | grep -v '^X509' |
-		sed 's/IP Address:/IP:/g' | tr , '\n' | of "in the certificate $file"
+	[ ! -f "$file" ] || openssl x509 -in "$file" -noout -issuer -subject -ext subjectAltName,extendedKeyUsage |
+		awk -v file="$file" -F ', *' '!/^X509/ { sub(/^ */, ""); for (at = 1; at <= NF; at++) print "in the certificate " file ": " $at }'
 done 2>/dev/null
 findmnt --raw --noheadings --output TARGET,FSTYPE | grep -E '^/(etc|opt|usr|var)/' | grep -v -E '/(pods|plugins|containerd)/' | of mount
 find /opt/cni/bin /etc/cni/net.d "$REGENT_PKI" -type f \( -empty -printf '%p, empty\n' -o -perm -u+x -printf '%p, executable\n' -o -print \) 2>/dev/null | of file
