@@ -1,6 +1,6 @@
 //! Every client leaves a master that is dead or half alive, and no client leaves a healthy one.
 
-use regent_verify::{Budget, Dependency, Verdict};
+use regent_verify::{Budget, Dependency, Occurrence, Verdict};
 
 use crate::harness::prelude::*;
 use crate::harness::regent::ssh_line;
@@ -38,6 +38,22 @@ pub fn had_tight_budgets(verdict: &Verdict) -> Result {
     equal(controllers, [Some(3000), Some(0)])?;
     let pods = verdict.inside.get(&Dependency::KubernetesService);
     equal(pods.and_then(|pods| pods.unanswered_limit), Some(0.02))
+}
+
+/// Requires that no load balancer has closed the connections of a master that the fault did not hit.
+#[track_caller]
+pub fn left_only_the_target(verdict: &Verdict) -> Result {
+    const CLOSING: [&str; 2] = ["no answer", "it has stepped aside"];
+    let target = verdict.fault.node.as_ref().ok_or("no target")?;
+    let others = verdict.events.iter().filter(|event| {
+        matches!(&event.what, Occurrence::Server { server, reason, .. }
+            if server != target.as_str() && CLOSING.contains(&reason.as_str()))
+    });
+    let others = Vec::from_iter(others);
+    expect(
+        others.is_empty(),
+        format_args!("no other master to be left: {others:?}"),
+    )
 }
 
 /// The hold outlasts the controllers' Leases.

@@ -3,7 +3,7 @@
 use super::{SETTLED, survives, verify};
 use crate::harness::prelude::*;
 use crate::harness::servers::{SECOND, Servers};
-use crate::scenarios::unhealthy_master::no_client_notices;
+use crate::scenarios::unhealthy_master::{left_only_the_target, no_client_notices};
 
 /// The start of a shell command for a fault that reverts itself after 30 s.
 const BRIEFLY: &str = "REGENT_FAULT_LIMIT=30 regent";
@@ -16,7 +16,7 @@ pub fn every_client_leaves_an_unhealthy_leader(servers: &Servers) -> Result {
         "etcd-partition",
     ] {
         let line = format!("{} --fault {fault} --hold 20", verify(servers)?);
-        no_client_notices(servers, &line)?;
+        left_only_the_target(&no_client_notices(servers, &line)?)?;
     }
     Ok(())
 }

@@ -101,13 +101,22 @@ local function divert_from(server)
     end
 end
 
--- Asks the server once per round. A new connection may lead to a process that is starting, so it must pass /readyz first.
--- Go's HTTP server answers `OPTIONS *` itself, without authentication or an audit event.
+local function was_just_ready(server)
+    return round <= server.ready_in + ELECTION
+end
+
+-- A new connection may lead to a process that is starting, so it must pass /readyz first. That would hang in an election,
+-- and a master that has only just stepped aside still has its old process.
+local function first_request(server)
+    return server.is_aside and was_just_ready(server) and "OPTIONS *" or "GET /readyz"
+end
+
+-- Asks the server once per round. Go's HTTP server answers `OPTIONS *` itself, without authentication or an audit event.
 local function probe(server)
     local socket, request
     while server.turns:pop_wait() == "ask" do
         server.state = "silent"
-        if not socket then socket, request = connect(server.probe, 10), "GET /readyz" end
+        if not socket then socket, request = connect(server.probe, 10), first_request(server) end
         local status = socket and ask(socket, request)
         if status then
             -- A server that admits no anonymous client does not say more.
@@ -118,7 +127,7 @@ local function probe(server)
             if socket then socket:close() end
             server.state, socket = "refused", nil
             if server.rank >= READY then divert_from(server) end
-            if server.missed > 0 and not server.is_aside and is_in_use(server) then explain_refusal(server) end
+            if not server.is_aside and is_in_use(server) then explain_refusal(server) end
         end
     end
     if socket then socket:close() end
@@ -159,15 +168,16 @@ local function rank(server)
         server.ready_in, server.has_worked, server.probation = round, true, math.max(server.probation - 1, 0)
         return server.probation == 0 and TRUSTED or READY
     end
-    return server.state ~= "silent" and round <= server.ready_in + ELECTION and INTERRUPTED or FAILING
+    return server.state ~= "silent" and was_just_ready(server) and INTERRUPTED or FAILING
 end
 
 local function judge()
-    local best, trusted = FAILING, 0
+    local best, trusted, interrupted = FAILING, 0, 0
     for _, server in ipairs(servers) do
         server.rank = rank(server)
         best = math.max(best, server.rank)
         if server.rank == TRUSTED then trusted = trusted + 1 end
+        if server.rank == INTERRUPTED then interrupted = interrupted + 1 end
     end
     -- Probation must not pile all clients on a minority.
     local needed = math.max(2 * trusted >= #servers and best or math.min(best, READY), INTERRUPTED)
@@ -178,7 +188,9 @@ local function judge()
     end
     for _, server in ipairs(servers) do
         local state = server.state
-        local lags = (state == "silent" and best >= INTERRUPTED) or (state == "refused" and best >= READY)
+        -- Masters come back from an election one by one, and only the last may be the one that has failed.
+        local is_last = best >= READY and (server.rank == FAILING or interrupted == 1)
+        local lags = (state == "silent" and best >= INTERRUPTED) or (state == "refused" and is_last)
         server.missed = lags and server.missed + 1 or 0
         if server.missed == 1 then server.was_busy = machine.is_busy end
         if lags and server.missed >= PATIENCE[state] and is_in_use(server) then leave(server, state) end

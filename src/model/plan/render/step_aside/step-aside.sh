@@ -136,9 +136,21 @@ hand_over() {
 	done
 }
 
+# Prints a reading if this node's member follows, and another master has stepped aside too. Then the leader has failed, and
+# its clients need not wait for the election before they move. The pause lets the leader notice.
+find_excuse() {
+	sleep 0.2
+	ids=$(member "$own")
+	[ -n "$ids" ] && [ "${ids% *}" != "${ids#* }" ] || return
+	for peer in $peers; do
+		request --max-time 0.2 --local-port "$probes" "http://$peer:$port/" >/dev/null
+		[ $? != 7 ] || { echo excuse && return; }
+	done
+}
+
 # Usage: refuse_probes yes|no
 refuse_probes() {
-	rule="ip daddr $own tcp dport $port tcp sport $probes reject with tcp reset"
+	rule="ip daddr $own tcp dport $port tcp sport $probes reject with tcp reset comment \"this node has stepped aside\""
 	[ "$1" = yes ] || rule=
 	nft -f - <<-END
 		table $table
@@ -146,7 +158,7 @@ refuse_probes() {
 		table $table {
 			chain input {
 				type filter hook input priority filter + 10
-				ip daddr $own tcp dport $port tcp sport $pings reject with tcp reset
+				ip daddr $own tcp dport $port tcp sport $pings reject with tcp reset comment "answers the other nodes' test for packet loss"
 				$rule
 			}
 		}
@@ -185,11 +197,18 @@ count_stall() {
 	[ "$stalled" -lt 300 ] || suspect "its etcd stalls again and again"
 }
 
+# Looks for an excuse once in each outage, unless there is no CPU for that.
+miss_quorum() {
+	[ $((now - quorum_at)) -ge $((busy ? 150 : 50)) ] && [ "$now" -ge "$excused_until" ] || return 0
+	if [ -z "$cut_off" ] && [ "$excused_until" = 0 ] && [ "$busy" = 0 ]; then find_excuse >"$readings" & fi
+	cut_off="it gets no answer from etcd"
+}
+
 judge() {
 	read_clock
 	read_resent
 	quorum_at=$now ready_at=$now measured_at=$now measured_idle=$idle busy=0 resent_at=-999
-	stalled=0 suspect_until=0 watch_until=0 hand_over_at=0 check_at=0
+	stalled=0 suspect_until=0 watch_until=0 hand_over_at=0 check_at=0 excused_until=0
 	cut_off='' unready='' reason='' lossy_peers='' relief=no yielded=0
 	while read -r name code status seconds; do
 		read_clock
@@ -199,8 +218,9 @@ judge() {
 		"quorum 0 "* | "quorum 28 "*) look_for_signs slow ;;
 		esac
 		case "$name $code $status" in
-		"quorum 0 200") quorum_at=$now cut_off= ;;
-		quorum*) [ $((now - quorum_at)) -lt $((busy ? 150 : 50)) ] || cut_off="it gets no answer from etcd" ;;
+		"quorum 0 200") quorum_at=$now cut_off='' excused_until=0 ;;
+		quorum*) miss_quorum ;;
+		excuse*) [ -z "$cut_off" ] || cut_off='' excused_until=$((now + 150)) ;;
 		# With exit code 7 no API server listens, which every haproxy sees by itself. 401 refuses anonymous clients.
 		"ready 0 200" | "ready 0 401" | "ready 7 "*) ready_at=$now unready= ;;
 		ready*) [ $((now - ready_at)) -lt $((busy ? 1000 : 300)) ] || unready="its API server is not ready" ;;

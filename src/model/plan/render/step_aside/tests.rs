@@ -15,6 +15,7 @@ read_resent() { resent=0; }
 readings=/dev/null
 sensor() { :; }
 find_relief() { :; }
+find_excuse() { :; }
 { judge <sensors; wait; } | sed 's/^this node //'
 [ ! -e handed-over ] || echo hands over
 [ ! -e yielded ] || echo "keepalived reads $(cat yielded)"
@@ -70,6 +71,26 @@ fn a_node_without_etcd_steps_aside_until_the_next_answer() {
             ["steps aside: it gets no answer from etcd", "serves again"]
         );
     }
+}
+
+#[test]
+fn a_follower_of_a_failed_leader_serves_for_as_long_as_an_election_takes() {
+    let aside = "steps aside: it gets no answer from etcd";
+    let after = |timeouts| {
+        let excused = vec![(55, TIMEOUT), (30, "excuse")];
+        decisions(
+            false,
+            &[healthy(1), excused, [(40, TIMEOUT)].repeat(timeouts)],
+        )
+    };
+    assert_eq!(after(3), [aside, "serves again"]);
+    assert_eq!(after(4), [aside, "serves again", aside]);
+}
+
+#[test]
+fn an_excuse_that_comes_after_the_election_delays_nothing() {
+    let late = vec![(55, TIMEOUT), (10, ANSWER), (10, "excuse"), (45, TIMEOUT)];
+    assert_eq!(decisions(false, &[healthy(1), late]).len(), 3);
 }
 
 #[test]
