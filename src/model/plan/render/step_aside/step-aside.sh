@@ -138,14 +138,17 @@ hand_over() {
 
 # Prints a reading if this node's member follows, and another master has stepped aside too. Then the leader has failed, and
 # its clients need not wait for the election before they move. The pause lets the leader notice.
+# A silent leader is no excuse. Haproxies leave it anyway, and the first follower to return would leave the other without one.
 find_excuse() {
 	sleep 0.2
 	ids=$(member "$own")
 	[ -n "$ids" ] && [ "${ids% *}" != "${ids#* }" ] || return
+	found=''
 	for peer in $peers; do
 		request --max-time 0.2 --local-port "$probes" "http://$peer:$port/" >/dev/null
-		[ $? != 7 ] || { echo excuse && return; }
+		case $? in 7) found=excuse ;; 28) return ;; esac
 	done
+	[ -z "$found" ] || echo "$found"
 }
 
 # Usage: refuse_probes yes|no

@@ -38,12 +38,17 @@ fn decisions(is_busy: bool, events: &[Vec<(u32, &str)>]) -> Vec<String> {
     for (name, lines) in [("clock", clock), ("sensors", sensors)] {
         std::fs::write(directory.path().join(name), lines.join("\n") + "\n").unwrap();
     }
+    run(directory.path(), STAND_INS)
+}
+
+/// Returns what some commands print after the script's definitions.
+fn run(directory: &std::path::Path, commands: &str) -> Vec<String> {
     let (definitions, _start) = SCRIPT.split_once("refuse_probes no &&").unwrap();
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("{definitions}{STAND_INS}"), "sh"]);
+    shell.args(["-c", &format!("{definitions}{commands}"), "sh"]);
     shell.args(["10.0.0.1", "6443", "1-9", "/pki", "yielded", "stacked"]);
     shell.args(["10.0.0.2 10.0.0.3"; 2]);
-    shell.current_dir(&directory).env("RUNTIME_DIRECTORY", ".");
+    shell.current_dir(directory).env("RUNTIME_DIRECTORY", ".");
     let output = shell.output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     let output = String::from_utf8(output.stdout).unwrap();
@@ -85,6 +90,24 @@ fn a_follower_of_a_failed_leader_serves_for_as_long_as_an_election_takes() {
     };
     assert_eq!(after(3), [aside, "serves again"]);
     assert_eq!(after(4), [aside, "serves again", aside]);
+}
+
+/// curl exits with 7 for a refusal, and with 28 for silence.
+#[test]
+fn only_a_follower_whose_peers_all_answer_is_excused_by_their_refusal() {
+    let is_excused = |ids: &str, [first, second]: [u8; 2]| {
+        let commands = format!(
+            "sleep() {{ :; }}; member() {{ echo {ids}; }}
+            request() {{ case $* in *10.0.0.2*) return {first} ;; *) return {second} ;; esac; }}
+            find_excuse"
+        );
+        run(&std::env::temp_dir(), &commands) == ["excuse"]
+    };
+    assert!(is_excused("1 2", [7, 0]) && is_excused("1 2", [0, 7]));
+    for peers in [[0, 0], [7, 28], [28, 7]] {
+        assert!(!is_excused("1 2", peers), "{peers:?}");
+    }
+    assert!(!is_excused("1 1", [7, 7]) && !is_excused("", [7, 7]));
 }
 
 #[test]
