@@ -107,9 +107,12 @@ member() {
 		sed -n '/"isLearner":true/d; s/.*"member_id":"\([0-9]*\)".*"leader":"\([0-9]*\)".*/\1 \2/p'
 }
 
+# Asks a node as a haproxy would. Exits with 7 if it refuses, and with 28 if it is silent. Usage: probe ADDRESS SECONDS
+probe() { request --max-time "$2" --local-port "$probes" "http://$1:$port/" >/dev/null; }
+
 # Whether a node answers, and has not stepped aside itself. Usage: serves ADDRESS SECONDS
 serves() {
-	request --max-time "$2" --local-port "$probes" "http://$1:$port/" >/dev/null
+	probe "$1" "$2"
 	case $? in 7 | 28) false ;; esac
 }
 
@@ -145,7 +148,7 @@ find_excuse() {
 	[ -n "$ids" ] && [ "${ids% *}" != "${ids#* }" ] || return
 	found=''
 	for peer in $peers; do
-		request --max-time 0.2 --local-port "$probes" "http://$peer:$port/" >/dev/null
+		probe "$peer" 0.2
 		case $? in 7) found=excuse ;; 28) return ;; esac
 	done
 	[ -z "$found" ] || echo "$found"
