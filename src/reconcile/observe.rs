@@ -5,6 +5,7 @@ pub(super) mod addons;
 mod api;
 mod certificates;
 pub(super) mod disks;
+pub(super) mod haproxy;
 pub(super) mod health;
 mod identity;
 mod members;

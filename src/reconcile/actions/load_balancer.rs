@@ -15,7 +15,7 @@ use regent_model::plan::{NodePlan, Plan};
 use crate::ReconcileError;
 use crate::actions::{control_plane, shell};
 use crate::lookup::{node_file, planned_or_leaving, session};
-use crate::observe::health;
+use crate::observe::haproxy;
 use crate::observe::{ObserveTimeouts, node};
 
 /// Shell text that defines `runs SERVICE...`, which succeeds if the services run with the files that are on disk now.
@@ -54,7 +54,7 @@ pub async fn servers_up(
     site: &Site,
     node: &NodeName,
 ) -> Result<BTreeSet<NodeName>, ReconcileError> {
-    Ok(health::servers(&statistics(site, node).await?))
+    Ok(haproxy::servers(&statistics(site, node).await?))
 }
 
 /// Returns the server to which the load balancer on `node` has the most connections open.
@@ -70,7 +70,7 @@ fn busiest(csv: &str) -> Option<NodeName> {
     let mut open: BTreeMap<&str, u64> = BTreeMap::new();
     let carries_clients =
         |server: &BTreeMap<_, _>| BACKENDS.iter().any(|it| server.get("pxname") == Some(it));
-    for server in health::statistics(csv).filter(carries_clients) {
+    for server in haproxy::statistics(csv).filter(carries_clients) {
         let count = server
             .get("scur")
             .and_then(|count| count.parse::<u64>().ok());

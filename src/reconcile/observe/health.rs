@@ -8,7 +8,7 @@ pub(crate) mod end_to_end;
 mod etcd;
 pub(crate) mod versions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use regent_clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
 use regent_infra::provider::DomainState;
@@ -307,35 +307,6 @@ fn balancer(plan: &Plan, observed: &ObservedState) -> Option<String> {
         ),
     };
     join_problems(each.chain([held]))
-}
-
-/// Parses haproxy's statistics, CSV with a header line, into each server's fields by name.
-pub(crate) fn statistics(csv: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
-    let mut lines = csv.lines();
-    let header = lines.next().unwrap_or_default().trim_start_matches("# ");
-    lines.map(move |line| header.split(',').zip(line.split(',')).collect())
-}
-
-/// The servers that haproxy reports as `UP` after a completed health check. At startup haproxy treats all servers as
-/// up, with the check status `INI`.
-pub(crate) fn servers(csv: &str) -> BTreeSet<NodeName> {
-    let up = |server: BTreeMap<&str, &str>| {
-        let up = server.get("status")?.starts_with("UP");
-        // An asterisk marks a check in progress.
-        let check = server.get("check_status")?.trim_start_matches("* ");
-        let done = !check.is_empty() && check != "INI";
-        (up && done).then(|| server.get("svname")?.parse().ok())?
-    };
-    statistics(csv).filter_map(up).collect()
-}
-
-/// Whether haproxy's frontend for the API is paused or stopped. Its servers stay `UP` then.
-pub(crate) fn is_closed(csv: &str) -> bool {
-    statistics(csv).any(|row| {
-        let [proxy, part, status] = ["pxname", "svname", "status"].map(|it| row.get(it).copied());
-        (proxy, part) == (Some("kubernetes"), Some("FRONTEND"))
-            && matches!(status, Some("PAUSED" | "STOP"))
-    })
 }
 
 fn ready(observed: &ObservedState) -> Option<String> {

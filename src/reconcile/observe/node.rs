@@ -20,7 +20,7 @@ use super::certificates::{Certificate, Certificates, certificates};
 use crate::actions::etcd_data::EXISTING;
 use crate::actions::kubeadm::CUT_SHORT;
 use crate::actions::load_balancer::RUNS_AS_IT_IS;
-use crate::observe::health::{is_closed, servers};
+use crate::observe::haproxy::{is_closed, servers};
 use crate::observe::state::kubeadm::{ETCD_CLIENT, KUBELET, all_files};
 use crate::observe::state::{Backups, Kubeadm, NodeObservation};
 

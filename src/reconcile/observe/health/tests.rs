@@ -5,7 +5,7 @@ use regent_clients::kubernetes::{Lease, PodStatus, Rollout};
 use regent_model::fixture::planned;
 
 use super::*;
-use crate::fixture::{api, assert_contains, guest, strings};
+use crate::fixture::{api, assert_contains, guest};
 use crate::planner;
 
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
@@ -361,14 +361,4 @@ fn alarms_and_expired_certificates_are_named() {
             ),
         ]
     );
-}
-
-#[test]
-fn servers_are_those_with_a_good_check_that_was_done() {
-    let csv = "# pxname,svname,qcur,status,weight,check_status\n\
-               masters,m1,0,UP,1,L7OK\nmasters,m2,0,DOWN 1/2,1,L4CON\nmasters,m3,0,UP 2/3,1,* L7OK\n\
-               masters,m4,0,UP,1,INI\nany,m2,0,no check,1,\n";
-    assert_eq!(strings(servers(csv)), ["m1", "m3"]);
-    assert!(servers("").is_empty());
-    assert!(servers("# pxname,other\nmasters,m1\n").is_empty());
 }
