@@ -40,6 +40,7 @@ mod tests {
     use std::fs;
 
     use camino::{Utf8Path, Utf8PathBuf};
+    use regent_model::plan::render::node_proxy;
     use regent_testing::{TempDir, assert_contains, write_file};
 
     use super::*;
@@ -75,7 +76,8 @@ mod tests {
     }
 
     fn call(lib: &Utf8Path, function: &str) -> String {
-        let script = format!("NODE_DIR={lib}/regent-node; sync() {{ :; }}; {function}");
+        let stand_ins = format!("sync() {{ :; }}; ip() {{ echo \"ip $*\" >>{lib}/calls; }}");
+        let script = format!("NODE_DIR={lib}/regent-node; {stand_ins}; {function}");
         let output = eval(SCRIPT, &script).output().unwrap();
         assert!(output.status.success(), "{function}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
@@ -105,9 +107,10 @@ mod tests {
         }
         assert!(!lib.join("regent-node").exists());
         let calls = fs::read_to_string(lib.join("calls")).unwrap();
+        let flush = format!("ip address flush dev lo to {}/32", node_proxy::ADDRESS.ip());
         assert_eq!(
             calls,
-            "end\ndrop_tables\nforget_network\nremove without files\n"
+            format!("end\ndrop_tables\n{flush}\nforget_network\nremove without files\n")
         );
         assert_eq!(call(lib, "remove ''; state"), "nobody undefined\n");
     }

@@ -41,8 +41,9 @@ remove() {
 	[ -d "$NODE_DIR" ] || return 0
 	if [ -d "$NODE_DIR/node" ]; then
 		node_script end
-		# That script does not know the tables of later releases.
+		# That script knows neither the tables of later releases nor the address of the node's API proxy.
 		node_script drop_tables '(ip|inet) regent[-_].*'
+		ip address flush dev lo to 169.254.64.43/32
 		# This needs the node's files.
 		node_script forget_network
 		keep_files_of "$NODE_DIR/node" "${1:-}"
