@@ -3,7 +3,6 @@
 use camino::Utf8Path;
 
 use super::balancer::Balancer;
-use super::step_aside::PROBE_PORTS;
 use crate::config::Tuning;
 use crate::plan::{NodePlan, Plan, PlannedFile};
 use crate::sha256::Sha256;
@@ -16,6 +15,14 @@ pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 
 /// The backends that carry clients.
 pub const BACKENDS: [&str; 2] = ["control-plane", "unchecked"];
+
+/// The source ports of the probes, just above Linux's ephemeral ones. A node steps aside by refusing them.
+pub(super) const PROBE_PORTS: &str = "61000-61099";
+
+/// The two haproxies of one node each have half of them. They would otherwise ask a dead server from the same port at the
+/// same time, and the one whose connection fails at once would take that for an answer.
+const BALANCER_PROBE_PORTS: &str = "61000-61049";
+const PROXY_PROBE_PORTS: &str = "61050-61099";
 
 const SCRIPT_PATH: &str = "/etc/regent/leave-unhealthy-servers.lua";
 const SCRIPT: &str = include_str!("haproxy/leave-unhealthy-servers.lua");
@@ -53,6 +60,7 @@ pub(super) fn of_balancer(plan: &Plan, node: &NodePlan) -> String {
         socket: balancer.socket,
         account: balancer.account,
         bind: &bind(plan),
+        probe_ports: BALANCER_PROBE_PORTS,
         checked: &checked,
         unchecked: &servers(plan, |_| String::new()),
     };
@@ -75,6 +83,7 @@ pub(super) fn of_node_proxy(plan: &Plan, node: &NodePlan, socket: &str) -> Strin
         socket,
         account: Balancer::ON_HOST.account,
         bind: "# systemd holds this socket.\n    bind fd@3",
+        probe_ports: PROXY_PROBE_PORTS,
         checked: &plain,
         unchecked: &unchecked,
     };
@@ -116,6 +125,7 @@ struct Instance<'a> {
     socket: &'a str,
     account: [&'a str; 2],
     bind: &'a str,
+    probe_ports: &'a str,
     /// The settings and servers of the two [`BACKENDS`].
     checked: &'a str,
     unchecked: &'a str,
@@ -186,11 +196,11 @@ backend unchecked
     }
 
     fn probes(&self, plan: &Plan, node: &NodePlan, directory: &Utf8Path) -> String {
-        let ([user, _], address) = (self.account, node.address);
+        let ([user, _], address, ports) = (self.account, node.address, self.probe_ports);
         let bind =
             |name| format!("    bind unix@{directory}/{name}.probe name {name} mode 600 {user}\n");
         let binds = String::from_iter(plan.control_plane().map(|node| bind(&node.name)));
-        let options = format!(" weight 0 ssl verify none source {address}:{PROBE_PORTS} tcp-ut 2s");
+        let options = format!(" weight 0 ssl verify none source {address}:{ports} tcp-ut 2s");
         format!(
             "# The script's connections, which a master that steps aside knows by their ports. They carry no secret, and clients
 # verify the server themselves.

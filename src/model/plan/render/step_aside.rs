@@ -1,5 +1,6 @@
 //! The service with which a node that is half alive sends its clients away, and hands over etcd's leadership and the virtual IP.
 
+use super::haproxy::PROBE_PORTS;
 use crate::config::layout::TOOLS_FIRST_PATH;
 use crate::plan::{NodePlan, NodeRole, Plan, PlannedFile};
 
@@ -8,9 +9,6 @@ const SCRIPT_PATH: &str = "/etc/regent/step-aside";
 
 /// The unit's file, and its script.
 pub const FILES: [&str; 2] = [UNIT_PATH, SCRIPT_PATH];
-
-/// The source ports of haproxy's probes, just above Linux's ephemeral ones. A node steps aside by refusing them.
-pub(super) const PROBE_PORTS: &str = "61000-61099";
 
 /// keepalived gives up the virtual IP while this file has a 1.
 pub(super) const YIELD_FILE: &str = "/run/regent-endpoint.yielded";
