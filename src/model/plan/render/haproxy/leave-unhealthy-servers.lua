@@ -78,11 +78,11 @@ local function accepts(server)
     return socket ~= nil
 end
 
--- Tells why a server refuses its probe. If it still accepts others, its master has stepped aside. If not, it is shutting
--- down: it finishes its requests, and closes its connections itself.
+-- Tells why a probe has failed at once. If the server still accepts others, its master has stepped aside. If not, it is out
+-- of reach, or it is shutting down and closes its connections itself. Then the end of an election will not bring it back.
 local function explain_refusal(server)
     server.is_aside = accepts(server)
-    server.has_worked = server.has_worked and server.is_aside
+    if not server.is_aside then server.has_worked, server.ready_in = false, -math.huge end
 end
 
 -- The weight can change in any round. Probation lasts, so it also shows in haproxy's statistics, as DRAIN.
