@@ -101,41 +101,54 @@ measure_load() {
 	busy=$((4 * (idle - measured_idle) < now - measured_at)) measured_at=$now measured_idle=$idle
 }
 
-# Prints a member's ID and its leader's, unless it is a learner. Usage: member ADDRESS
+# Calls this node's member. Usage: call_etcd METHOD JSON
+call_etcd() { etcd_request --fail --max-time 1 --data "$2" "https://$own:2379/v3/$1"; }
+
+# Prints the ID of this node's member and its leader's, unless it is a learner.
 member() {
-	etcd_request --max-time 1 --data '{}' "https://$1:2379/v3/maintenance/status" |
+	call_etcd maintenance/status '{}' |
 		sed -n '/"isLearner":true/d; s/.*"member_id":"\([0-9]*\)".*"leader":"\([0-9]*\)".*/\1 \2/p'
 }
 
-# Asks a node as a haproxy would. Exits with 7 if it refuses, and with 28 if it is silent. Usage: probe ADDRESS SECONDS
-probe() { request --max-time "$2" --local-port "$probes" "http://$1:$port/" >/dev/null; }
-
-# Whether a node answers, and has not stepped aside itself. Usage: serves ADDRESS SECONDS
-serves() {
-	probe "$1" "$2"
-	case $? in 7 | 28) false ;; esac
+# Prints the ID of a peer's member, unless it is a learner. Asking the peer would take seconds if packets are lost.
+# Usage: voter ADDRESS
+voter() {
+	call_etcd cluster/member/list '{}' | tr '{' '\n' |
+		sed -n '/"isLearner":true/d; s|^"ID":"\([0-9]*\)".*"https://'"$1"':2379".*|\1|p'
 }
 
-# Prints a reading: whether another load balancer could take the virtual IP. The wait outlasts three lost packets.
+# Asks a node as a haproxy would. Exits with 7 if it refuses, and with 28 if it is silent. Usage: probe ADDRESS
+probe() { request --connect-timeout 0.1 --max-time 0.2 --local-port "$probes" "http://$1:$port/" >/dev/null; }
+
+# Whether a node answers, and has not stepped aside itself. TCP would wait a second before it sends a lost SYN again.
+# Usage: serves ADDRESS TRIES
+serves() {
+	for _ in $(seq "$2"); do
+		probe "$1"
+		case $? in 7) return 1 ;; 28) ;; *) return 0 ;; esac
+	done
+	false
+}
+
+# Prints a reading: whether another load balancer could take the virtual IP.
 find_relief() {
 	for balancer in $balancers; do
-		! serves "$balancer" 4 || { echo relief yes && return; }
+		! serves "$balancer" 10 || { echo relief yes && return; }
 	done
 	echo relief no
 }
 
-# If this node leads etcd, hands over to a peer that serves.
+# If this node leads etcd, hands over to the first of its successors that serves.
 hand_over() {
-	ids=$(member "$own")
+	ids=$(member)
 	[ -n "$ids" ] && [ "${ids% *}" = "${ids#* }" ] || return
-	for peer in $peers; do
-		serves "$peer" 1 || continue
-		ids=$(member "$peer")
-		[ -n "$ids" ] || continue
-		etcd_request --fail --max-time 1 --data "{\"targetID\":\"${ids% *}\"}" \
-			"https://$own:2379/v3/maintenance/transfer-leadership" >/dev/null || continue
-		echo "handed etcd's leadership over to $peer"
-		return
+	for peer in $successors; do
+		id=$(voter "$peer")
+		if [ -n "$id" ] && serves "$peer" 4; then
+			call_etcd maintenance/transfer-leadership "{\"targetID\":\"$id\"}" >/dev/null &&
+				echo "handed etcd's leadership over to $peer"
+			return
+		fi
 	done
 }
 
@@ -144,11 +157,11 @@ hand_over() {
 # A silent leader is no excuse. Haproxies leave it anyway, and the first follower to return would leave the other without one.
 find_excuse() {
 	sleep 0.2
-	ids=$(member "$own")
+	ids=$(member)
 	[ -n "$ids" ] && [ "${ids% *}" != "${ids#* }" ] || return
 	found=''
 	for peer in $peers; do
-		probe "$peer" 0.2
+		probe "$peer"
 		case $? in 7) found=excuse ;; 28) return ;; esac
 	done
 	[ -z "$found" ] || echo "$found"
@@ -215,7 +228,7 @@ judge() {
 	read_resent
 	quorum_at=$now ready_at=$now measured_at=$now measured_idle=$idle busy=0 resent_at=-999
 	stalled=0 suspect_until=0 watch_until=0 hand_over_at=0 check_at=0 excused_until=0
-	cut_off='' unready='' reason='' lossy_peers='' relief=no yielded=0
+	cut_off='' unready='' reason='' lossy_peers='' relief=no yielded=0 successors="$peers "
 	while read -r name code status seconds; do
 		read_clock
 		measure_load
@@ -255,6 +268,8 @@ judge() {
 		if [ -n "$suspicion" ] && [ "$now" -ge "$hand_over_at" ]; then
 			hand_over_at=$((now + 50))
 			[ "$role" != stacked ] || hand_over &
+			# A member that lags cannot take over, and etcd drops writes while it waits. So the peers take turns.
+			successors="${successors#* }${successors%% *} "
 			[ "$suspicion" != "$lossy_reason" ] || find_relief >"$readings" &
 		fi
 	done

@@ -28,6 +28,10 @@ const PULSE: &str = "pulse 0 200";
 
 /// Returns what a master with two peers does. Each event has the hundredths of a second since the last one.
 fn decisions(is_busy: bool, events: &[Vec<(u32, &str)>]) -> Vec<String> {
+    replay(is_busy, events, STAND_INS)
+}
+
+fn replay(is_busy: bool, events: &[Vec<(u32, &str)>], commands: &str) -> Vec<String> {
     let directory = tempfile::tempdir().unwrap();
     let (mut clock, mut sensors, mut now) = (vec!["0 0".to_owned()], Vec::new(), 0);
     for (after, line) in events.concat() {
@@ -38,7 +42,7 @@ fn decisions(is_busy: bool, events: &[Vec<(u32, &str)>]) -> Vec<String> {
     for (name, lines) in [("clock", clock), ("sensors", sensors)] {
         std::fs::write(directory.path().join(name), lines.join("\n") + "\n").unwrap();
     }
-    run(directory.path(), STAND_INS)
+    run(directory.path(), commands)
 }
 
 /// Returns what some commands print after the script's definitions.
@@ -135,6 +139,47 @@ fn a_node_that_loses_packets_to_both_peers_stays_aside_for_ten_seconds() {
         decisions(false, &[losses, healthy(11)]),
         [aside, "serves again", "hands over"]
     );
+}
+
+#[test]
+fn the_peers_take_turns_as_successors() {
+    let losses = vec![(15, "loss 0"), (15, "loss 1")];
+    let commands = STAND_INS.replace(": >handed-over", "echo $successors");
+    let mut turns = replay(false, &[losses, [(50, ANSWER)].repeat(3)], &commands);
+    turns.retain(|line| line.starts_with("10."));
+    turns.sort();
+    let (first, second) = ("10.0.0.2 10.0.0.3", "10.0.0.3 10.0.0.2");
+    assert_eq!(turns, [first, first, second, second]);
+}
+
+/// The second peer serves. The first gives these answers to its probes, as curl's exit codes.
+#[test]
+fn a_leader_hands_over_to_a_voter_that_serves_although_probes_are_lost() {
+    let successor = |answers: &str, is_learner: bool| {
+        let member = |id: u8, is_learner| {
+            let urls = format!(r#""clientURLs":["https://10.0.0.{id}:2379"]"#);
+            format!(r#"{{"ID":"{id}",{urls},"isLearner":{is_learner}}}"#)
+        };
+        let members = [member(1, false), member(2, is_learner), member(3, false)].join(",");
+        let commands = format!(
+            r#"member() {{ echo 1 1; }}; exec 3>&1
+            call_etcd() {{ case $1 in *list) echo '{{"members":[{members}]}}' ;; *) echo "$2" >&3 ;; esac; }}
+            answers='{answers}' successors=$peers
+            probe() {{ [ $1 = 10.0.0.2 ] || return 0; code=${{answers%% *}} answers=${{answers#* }}; return $code; }}
+            hand_over"#
+        );
+        run(&std::env::temp_dir(), &commands)
+    };
+    let to = |id: u8| {
+        [
+            format!(r#"{{"targetID":"{id}"}}"#),
+            format!("handed etcd's leadership over to 10.0.0.{id}"),
+        ]
+    };
+    assert_eq!(successor("28 28 28 0", false), to(2));
+    for (answers, is_learner) in [("7", false), ("28", false), ("0", true)] {
+        assert_eq!(successor(answers, is_learner), to(3), "{answers}");
+    }
 }
 
 #[test]
