@@ -82,7 +82,7 @@ end
 -- of reach, or it is shutting down and closes its connections itself. Then the end of an election will not bring it back.
 local function explain_refusal(server)
     server.is_aside = accepts(server)
-    if not server.is_aside then server.has_worked, server.ready_in = false, -math.huge end
+    server.is_gone, server.has_worked = not server.is_aside, server.has_worked and server.is_aside
 end
 
 -- The weight can change in any round. Probation lasts, so it also shows in haproxy's statistics, as DRAIN.
@@ -121,7 +121,7 @@ local function probe(server)
         if status then
             -- A server that admits no anonymous client does not say more.
             local is_ready = status == 200 or status == 401
-            server.state, server.is_aside = is_ready and "ready" or "unready", false
+            server.state, server.is_aside, server.is_gone = is_ready and "ready" or "unready", false, false
             if is_ready then request = "OPTIONS *" end
         else
             if socket then socket:close() end
@@ -168,7 +168,7 @@ local function rank(server)
         server.ready_in, server.has_worked, server.probation = round, true, math.max(server.probation - 1, 0)
         return server.probation == 0 and TRUSTED or READY
     end
-    return server.state ~= "silent" and was_just_ready(server) and INTERRUPTED or FAILING
+    return server.state ~= "silent" and not server.is_gone and was_just_ready(server) and INTERRUPTED or FAILING
 end
 
 local function judge()
@@ -223,7 +223,7 @@ core.register_task(function()
     repeat
         for _, server in ipairs(servers) do
             -- A refusal costs a new connection, so a server that has long been away is asked once a second.
-            local is_away = server.state == "refused" and server.rank == FAILING
+            local is_away = server.state == "refused" and not was_just_ready(server)
             if server.turns:size() == 0 and (not is_away or round % 5 == 0) then server.turns:push("ask") end
         end
         core.msleep(ROUND_MS)
