@@ -174,10 +174,11 @@ fn every_key_sets_only_its_own_value() {
             document["controlPlane"]["count"] = json!(1);
             by_default.insert("controlPlane.count".to_owned(), json!(1));
         }
-        // Only virtual machines can be slowed.
+        // Only virtual machines can be slowed, and they get no short timers.
         if path == "hypervisor.slowdown" {
             document["hypervisor"]["driver"] = json!("qemu");
             by_default.insert("hypervisor.driver".to_owned(), json!("qemu"));
+            by_default.insert("loadBalancer.tuning".to_owned(), json!("fast"));
         }
         // A port without the context is refused.
         if path == "kubeconfig.port" {

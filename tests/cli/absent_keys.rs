@@ -36,6 +36,12 @@ fn a_new_cluster_has_the_fastest_tuning_only_in_a_lab() {
 }
 
 #[test]
+fn a_new_lab_of_slowed_machines_keeps_etcds_own_timers() {
+    let slowed = format!("{NEW_LAB}hypervisor: {{driver: qemu, slowdown: 20}}\n");
+    assert_eq!(tuning(&StoredCluster::new(LAB), &slowed, "plan"), "fast");
+}
+
+#[test]
 fn an_existing_cluster_and_its_twin_keep_their_tuning_until_the_file_names_another() {
     let lab = StoredCluster::new(LAB);
     assert_eq!(tuning(&lab, &lab.text, "plan"), "fast");

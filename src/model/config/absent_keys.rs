@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::reader::Positions;
+use super::slowdown::is_real_time;
 use super::{Budgets, ClusterSpec, PodFailover, Tuning};
 
 /// What an existing cluster has, and keeps unless its file names another value. The default stands for a new cluster.
@@ -21,8 +22,9 @@ pub struct Existing {
 /// Fills in these keys where the file omits them, and the budgets that follow from them.
 pub(super) fn fill_in(spec: &mut ClusterSpec, at: &Positions, existing: &Existing) {
     if at.of("loadBalancer.tuning").is_none() {
-        // Between servers, a false election costs more than short timers save.
-        let for_new_cluster = match spec.on_machines() {
+        // Between servers, a false election costs more than short timers save. Slowed machines have no CPU for them.
+        let is_slowed = !is_real_time(&spec.hypervisor.slowdown);
+        let for_new_cluster = match spec.on_machines() || is_slowed {
             true => Tuning::Fast,
             false => Tuning::Fastest,
         };

@@ -319,8 +319,8 @@ section! {
         /// How soon the API serves again after a control-plane node is lost. With `fast`, every node has a proxy for the API, and
         /// all clients leave an unhealthy master. `fastest` also shortens etcd's elections and the controllers' leases.
         /// `kubeadm-docs` uses the example in kubeadm's high availability guide.
-        /// Without this key, a new cluster gets `fastest` in a lab and `fast` on servers, and an existing cluster keeps what
-        /// it has. A change recreates no node.
+        /// Without this key, a new cluster gets `fastest` in a lab, and `fast` on servers or with `hypervisor.slowdown`. An
+        /// existing cluster keeps what it has. A change recreates no node.
         tuning "tuning": Tuning = Tuning::default(), word(),
             absent "`fastest` in a lab, `fast` on servers";
     }
