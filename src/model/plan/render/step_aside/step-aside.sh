@@ -117,23 +117,23 @@ voter() {
 		sed -n '/"isLearner":true/d; s|^"ID":"\([0-9]*\)".*"https://'"$1"':2379".*|\1|p'
 }
 
-# Asks a node as a haproxy would. Exits with 7 if it refuses, and with 28 if it is silent. Usage: probe ADDRESS
-probe() { request --connect-timeout 0.1 --max-time 0.2 --local-port "$probes" "http://$1:$port/" >/dev/null; }
+# Asks a node as a haproxy would. Exits with 7 if it refuses, and with 28 if it is silent. Usage: probe ADDRESS SECONDS
+probe() { request --connect-timeout 0.1 --max-time "$2" --local-port "$probes" "http://$1:$port/" >/dev/null; }
 
 # Whether a node answers, and has not stepped aside itself. TCP would wait a second before it sends a lost SYN again.
-# Usage: serves ADDRESS TRIES
+# Usage: serves ADDRESS TRIES SECONDS
 serves() {
 	for _ in $(seq "$2"); do
-		probe "$1"
+		probe "$1" "$3"
 		case $? in 7) return 1 ;; 28) ;; *) return 0 ;; esac
 	done
 	false
 }
 
-# Prints a reading: whether another load balancer could take the virtual IP.
+# Prints a reading: whether another load balancer could take the virtual IP. A wrong "no" would take it back, so TCP gets time to resend.
 find_relief() {
 	for balancer in $balancers; do
-		! serves "$balancer" 10 || { echo relief yes && return; }
+		! serves "$balancer" 10 1 || { echo relief yes && return; }
 	done
 	echo relief no
 }
@@ -144,7 +144,7 @@ hand_over() {
 	[ -n "$ids" ] && [ "${ids% *}" = "${ids#* }" ] || return
 	for peer in $successors; do
 		id=$(voter "$peer")
-		if [ -n "$id" ] && serves "$peer" 4; then
+		if [ -n "$id" ] && serves "$peer" 4 0.2; then
 			call_etcd maintenance/transfer-leadership "{\"targetID\":\"$id\"}" >/dev/null &&
 				echo "handed etcd's leadership over to $peer"
 			return
@@ -161,7 +161,7 @@ find_excuse() {
 	[ -n "$ids" ] && [ "${ids% *}" != "${ids#* }" ] || return
 	found=''
 	for peer in $peers; do
-		probe "$peer"
+		probe "$peer" 0.2
 		case $? in 7) found=excuse ;; 28) return ;; esac
 	done
 	[ -z "$found" ] || echo "$found"
