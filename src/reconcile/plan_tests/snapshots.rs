@@ -200,7 +200,13 @@ fn slowed_machines_are_emulated_and_keep_their_date() {
         everything(&plan).contains("ttl: 600m0s"),
         "the token outlasts slow joins"
     );
-    assert!(everything(&plan).contains("srvtcpka-idle 40s\n    srvtcpka-intvl 40s\n"));
+    for in_ticks in [
+        "srvtcpka-idle 40s\n    srvtcpka-intvl 40s\n",
+        " tcp-ut 40s",
+        ".lua /run/haproxy 20\n",
+    ] {
+        assert!(everything(&plan).contains(in_ticks), "{in_ticks}");
+    }
 }
 
 #[test]

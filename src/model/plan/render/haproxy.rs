@@ -115,6 +115,11 @@ fn bind(plan: &Plan) -> String {
     }
 }
 
+/// Returns two of the nodes' seconds for a timer of TCP. The kernel counts those in ticks, which a slowdown leaves in real time.
+fn tcp_patience(plan: &Plan) -> u32 {
+    2 * u32::from(plan.slowdown)
+}
+
 const CHECK: &str = "    option httpchk
     http-check send meth GET uri /readyz ver HTTP/1.1 hdr Host kubernetes
     http-check expect status 200
@@ -147,8 +152,7 @@ impl Instance<'_> {
         let global = global(self.socket, self.account);
         let directory = Utf8Path::new(self.socket).parent().unwrap_or("/".into());
         let digest = Sha256::of(SCRIPT.as_bytes());
-        // Two of the nodes' seconds. The kernel times keepalives by its ticks, which a slowdown leaves in real time.
-        let keepalive = 2 * u32::from(plan.slowdown);
+        let (keepalive, slowdown) = (tcp_patience(plan), plan.slowdown);
         let probes = self.probes(plan, node, directory);
         format!(
             "{global}    # Connections of a process that a reload replaced end with it, at last.
@@ -157,7 +161,7 @@ impl Instance<'_> {
     nbthread 1
     tune.lua.log.stderr off
     # A new script changes this file, and so causes a reload: {digest}
-    lua-load {SCRIPT_PATH} {directory}
+    lua-load {SCRIPT_PATH} {directory} {slowdown}
 
 defaults
     mode tcp
@@ -200,7 +204,9 @@ backend unchecked
         let bind =
             |name| format!("    bind unix@{directory}/{name}.probe name {name} mode 600 {user}\n");
         let binds = String::from_iter(plan.control_plane().map(|node| bind(&node.name)));
-        let options = format!(" weight 0 ssl verify none source {address}:{ports} tcp-ut 2s");
+        let limit = tcp_patience(plan);
+        let options =
+            format!(" weight 0 ssl verify none source {address}:{ports} tcp-ut {limit}s");
         format!(
             "# The script's connections, which a master that steps aside knows by their ports. They carry no secret, and clients
 # verify the server themselves.

@@ -16,7 +16,7 @@ pub(super) const YIELD_FILE: &str = "/run/regent-endpoint.yielded";
 const SCRIPT: &str = include_str!("step_aside/step-aside.sh");
 
 pub(crate) fn files(plan: &Plan, node: &NodePlan) -> [PlannedFile; 2] {
-    let (own, port) = (node.address, plan.layout.api_port);
+    let (own, port, slowdown) = (node.address, plan.layout.api_port, plan.slowdown);
     let pki = &plan.layout.certificates_dir;
     let role = match node.role {
         NodeRole::LoadBalancer => "balancer",
@@ -36,7 +36,7 @@ After=network.target
 
 [Service]
 Environment=PATH={TOOLS_FIRST_PATH}
-ExecStart=/bin/sh {SCRIPT_PATH} {own} {port} {PROBE_PORTS} {pki} {YIELD_FILE} {role} '{masters}' '{balancers}'
+ExecStart=/bin/sh {SCRIPT_PATH} {own} {port} {PROBE_PORTS} {pki} {YIELD_FILE} {role} '{masters}' '{balancers}' {slowdown}
 ExecStopPost=-/bin/sh -c '[ ! -e {YIELD_FILE} ] || echo 0 >{YIELD_FILE}; nft delete table ip regent-step-aside'
 # curl must end when its reader does.
 IgnoreSIGPIPE=no

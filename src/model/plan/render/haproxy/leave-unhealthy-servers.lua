@@ -1,11 +1,11 @@
 -- Moves haproxy's clients off an API server that fails while another one works.
--- Usage: lua-load leave-unhealthy-servers.lua DIRECTORY-OF-THE-PROBE-SOCKETS
+-- Usage: lua-load leave-unhealthy-servers.lua DIRECTORY-OF-THE-PROBE-SOCKETS SLOWDOWN
 --
 -- haproxy's own checks judge each server alone, so an etcd election or a stalled host would close every connection.
 -- They also cost a TLS handshake each. This keeps one connection to each server, and compares them round by round.
 -- It counts rounds instead of time, because a haproxy that stands still learns nothing.
 
-local sockets = ...
+local sockets, slowdown = ...
 
 local ROUND_MS = 200
 
@@ -138,6 +138,8 @@ local function measure_load()
     if round < machine.round + (machine.is_busy and 3 or 10) then return end
     local file <close> = assert(io.open("/proc/uptime"))
     local at, idle = file:read("n", "n")
+    -- A slowed machine counts its idle time in ticks, which come in real time.
+    idle = idle / tonumber(slowdown)
     machine = { round = round, at = at, idle = idle, is_busy = 4 * (idle - machine.idle) < at - machine.at }
 end
 

@@ -2,14 +2,14 @@
 # Makes a control-plane node that is half alive step aside: it refuses the probes of regent's haproxies, and hands over
 # etcd's leadership. Each haproxy leaves the node only if another one works, so this never takes out the last.
 # A load balancer that loses packets leaves the virtual IP to another one.
-# Usage: step-aside.sh OWN-ADDRESS API-PORT PROBE-PORTS PKI-DIRECTORY YIELD-FILE ROLE "OTHER-MASTER..." "OTHER-BALANCER..."
+# Usage: step-aside.sh OWN-ADDRESS API-PORT PROBE-PORTS PKI-DIRECTORY YIELD-FILE ROLE "OTHER-MASTER..." "OTHER-BALANCER..." SLOWDOWN
 # ROLE is "stacked" for a master with etcd, "external" for one without, or "balancer".
 #
 # Each sensor is one curl that keeps its connection and prints a line per request, so a healthy node starts few processes.
 # Those for packet loss and stalls cost the most, and run only after a sign of either.
 # Times are in hundredths of a second.
 set -u
-own=$1 port=$2 probes=$3 pki=$4 yield_file=$5 role=$6 peers=$7 balancers=$8
+own=$1 port=$2 probes=$3 pki=$4 yield_file=$5 role=$6 peers=$7 balancers=$8 slowdown=$9
 
 # The source ports of the peers' pings. They are privileged, so that no other client gets one.
 pings=600-631
@@ -185,9 +185,10 @@ refuse_probes() {
 }
 
 # Sets the time, and the idle time of all CPUs. The 1 keeps a leading zero from meaning octal.
+# A slowed machine counts its idle time in ticks, which come in real time.
 read_clock() {
 	read -r now idle </proc/uptime
-	now=$((${now%.*} * 100 + 1${now#*.} - 100)) idle=$((${idle%.*} * 100 + 1${idle#*.} - 100))
+	now=$((${now%.*} * 100 + 1${now#*.} - 100)) idle=$(((${idle%.*} * 100 + 1${idle#*.} - 100) / slowdown))
 }
 
 # Keeps the node aside, and from leading etcd, until the REASON has been gone for 10 s. Usage: suspect REASON

@@ -51,7 +51,7 @@ fn run(directory: &std::path::Path, commands: &str) -> Vec<String> {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("{definitions}{commands}"), "sh"]);
     shell.args(["10.0.0.1", "6443", "1-9", "/pki", "yielded", "stacked"]);
-    shell.args(["10.0.0.2 10.0.0.3"; 2]);
+    shell.args(["10.0.0.2 10.0.0.3"; 2]).arg("1");
     shell.current_dir(directory).env("RUNTIME_DIRECTORY", ".");
     let output = shell.output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
@@ -125,6 +125,12 @@ fn a_busy_node_waits_longer_for_etcd() {
     let timeouts = |count| decisions(true, &[healthy(2), [(50, TIMEOUT)].repeat(count)]);
     assert_eq!(timeouts(2), [""; 0]);
     assert_eq!(timeouts(3), ["steps aside: it gets no answer from etcd"]);
+}
+
+#[test]
+fn a_slowed_machine_has_its_idle_time_in_its_own_seconds() {
+    let commands = r#"read() { now=7.08 idle=120.00; }; slowdown=20; read_clock; echo "$now $idle""#;
+    assert_eq!(run(&std::env::temp_dir(), commands), ["708 600"]);
 }
 
 #[test]
