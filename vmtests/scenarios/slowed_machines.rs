@@ -34,13 +34,13 @@ pub fn a_control_plane_vm_loses_power(lab: &Lab) -> Result {
 }
 
 /// Three control-plane nodes, a worker and a load balancer, in slowed time. The etcd leader's machine loses power under
-/// load. The other two go on, and have every acknowledged write.
+/// load. The other two go on, and have every acknowledged write. The machine then comes back.
 pub fn three_control_plane_vms_lose_their_leader(lab: &Lab) -> Result {
     lab.write(&(nodes(3, 1) + ONE_BALANCER))?;
     lab.edit("driver: lxc", "driver: qemu, slowdown: 20")?;
     lab.run_for_hours("up")?;
     let verify = finish_within(
-        lab.command("verify --json --no-heal --hold 15")?,
+        lab.command("verify --json --hold 15")?,
         Duration::from_secs(2 * 3600),
     )?;
     let verdict: Verdict = serde_json::from_value(last_line(&String::from_utf8(verify.stdout)?)?)?;

@@ -205,8 +205,7 @@ backend unchecked
             |name| format!("    bind unix@{directory}/{name}.probe name {name} mode 600 {user}\n");
         let binds = String::from_iter(plan.control_plane().map(|node| bind(&node.name)));
         let limit = tcp_patience(plan);
-        let options =
-            format!(" weight 0 ssl verify none source {address}:{ports} tcp-ut {limit}s");
+        let options = format!(" weight 0 ssl verify none source {address}:{ports} tcp-ut {limit}s");
         format!(
             "# The script's connections, which a master that steps aside knows by their ports. They carry no secret, and clients
 # verify the server themselves.

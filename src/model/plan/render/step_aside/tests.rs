@@ -129,7 +129,8 @@ fn a_busy_node_waits_longer_for_etcd() {
 
 #[test]
 fn a_slowed_machine_has_its_idle_time_in_its_own_seconds() {
-    let commands = r#"read() { now=7.08 idle=120.00; }; slowdown=20; read_clock; echo "$now $idle""#;
+    let commands =
+        r#"read() { now=7.08 idle=120.00; }; slowdown=20; read_clock; echo "$now $idle""#;
     assert_eq!(run(&std::env::temp_dir(), commands), ["708 600"]);
 }
 
