@@ -219,6 +219,8 @@ core.register_task(function()
             ready_in = -math.huge,
             left_in = -math.huge,
         }
+        -- A new haproxy would give up on a server after one slow handshake, where it later waits for three.
+        checked:check_force_up()
         table.insert(servers, server)
         core.register_task(probe, server)
     end
