@@ -78,21 +78,32 @@ pub fn headline(verdict: &Verdict) -> String {
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
 const SATURATED: f64 = 0.9;
 
-const SATURATED_NOTE: &str = "  note: this host's CPUs were saturated, which lengthens all times\n";
+/// From this share on, stolen time is worth naming on a saturated host. A calm one shows under 0.01.
+const NOTABLE_STEAL: f64 = 0.1;
 
 /// Whether the run was void before any load was sent, so that there are no measurements to show.
 pub(super) fn never_started(verdict: &Verdict) -> bool {
     verdict.verdict == Ruling::Void && verdict.probes.values().all(|probe| probe.samples == 0)
 }
 
-/// Whether an overloaded host may be why the run is void, and no reason says so.
-fn may_be_overloaded(verdict: &Verdict) -> bool {
-    let is_saturated = verdict
-        .tester
-        .busy_share
-        .is_some_and(|busy| busy > SATURATED);
-    let is_named = verdict.kinds().any(|kind| kind == ReasonKind::BusyHost);
-    verdict.verdict == Ruling::Void && is_saturated && !is_named
+/// Says that an overloaded host may be why the run did not pass, unless a reason does.
+///
+/// A failing cluster can saturate its host by itself, so a failed run gets a note only for stolen time.
+fn overload_note(verdict: &Verdict) -> Option<String> {
+    let tester = &verdict.tester;
+    let is_saturated = tester.busy_share.is_some_and(|busy| busy > SATURATED);
+    if !is_saturated || verdict.kinds().any(|kind| kind == ReasonKind::BusyHost) {
+        return None;
+    }
+    let cause = match verdict.verdict {
+        Ruling::Void | Ruling::Fail if tester.stolen_share >= NOTABLE_STEAL => format!(
+            "the hypervisor withheld {:.0} % of this host's CPU time",
+            tester.stolen_share * 100.0
+        ),
+        Ruling::Void => "this host's CPUs were saturated".to_owned(),
+        Ruling::Pass | Ruling::Fail => return None,
+    };
+    Some(format!("note: {cause}, which lengthens all times"))
 }
 
 /// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.
@@ -115,9 +126,7 @@ pub fn short_summary(verdict: &Verdict) -> String {
     text.push_str(&applications(verdict, false));
     text += &indented(limits(verdict));
     text += &indented(&verdict.reasons);
-    if may_be_overloaded(verdict) {
-        text.push_str(SATURATED_NOTE);
-    }
+    text += &indented(overload_note(verdict));
     if !verdict.reasons.is_empty() {
         text.push('\n');
     }
@@ -134,9 +143,7 @@ pub fn summary(verdict: &Verdict) -> String {
     if never_started {
         return text;
     }
-    if may_be_overloaded(verdict) {
-        text.push_str(SATURATED_NOTE);
-    }
+    text += &indented(overload_note(verdict));
     text += &probe_table(&verdict.probes, |probe, _| verdict.outage_ms(probe));
     if !verdict.inside.is_empty() {
         let interval_ms = millis(every(verdict.load));

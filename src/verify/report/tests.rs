@@ -319,6 +319,23 @@ fn a_saturated_host_is_noted_with_the_reasons_of_a_void_run() {
     }
 }
 
+#[test]
+fn stolen_time_is_noted_with_a_failure_that_it_does_not_excuse() {
+    for (mut run, stolen, is_noted) in [
+        (failed(), 0.35, true),
+        (failed(), 0.05, false),
+        (evidence(), 0.35, false),
+    ] {
+        run.run.tester.busy_share = Some(0.99);
+        run.run.tester.stolen_share = stolen;
+        let verdict = judge(&run);
+        for text in [summary(&verdict), short_summary(&verdict)] {
+            let note = format!("note: the hypervisor withheld {:.0} %", stolen * 100.0);
+            assert_eq!(text.contains(&note), is_noted, "{text}");
+        }
+    }
+}
+
 /// In the fixture one request in five from pods to a Service fails, and each hangs for 5 s.
 #[test]
 fn a_lane_is_red_only_by_the_share_of_requests_that_failed() {
