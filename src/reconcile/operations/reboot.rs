@@ -75,6 +75,15 @@ fn needs_evicted_pods(check: &Check) -> bool {
     matches!(check.kind, CheckKind::Dns | CheckKind::Addons)
 }
 
+/// Whether an interrupted run has already cordoned the first of these nodes.
+async fn is_first_drained(site: &Site, nodes: &[NodeName]) -> Result<bool, ReconcileError> {
+    let kubernetes = connect_api(site).await?;
+    let known = retry(|| kubernetes.nodes()).await?;
+    let first = nodes.first().map(NodeName::as_str);
+    let mut drained = known.iter().filter(|node| node.leaving.is_some());
+    Ok(drained.any(|node| Some(node.name.as_str()) == first))
+}
+
 /// Refuses a cluster that is not healthy or is being changed, and warns of outages.
 async fn refusals(site: &Site, nodes: &[NodeName]) -> Result<Vec<Refusal>, ReconcileError> {
     for node in nodes {
@@ -94,6 +103,10 @@ async fn refusals(site: &Site, nodes: &[NodeName]) -> Result<Vec<Refusal>, Recon
         let mut failing = checks(site).await?;
         failing.retain(|check| !check.ok());
         let may_pass = !failing.is_empty() && failing.iter().all(needs_evicted_pods);
+        // Its pods may have no other node to run on. They are awaited when it is back.
+        if may_pass && is_first_drained(site, nodes).await? {
+            break Vec::new();
+        }
         if !may_pass || !wait.pause_for_retry().await {
             break failing;
         }
@@ -190,6 +203,8 @@ async fn reboot_one(
         }
         if let Some(command) = &wanted.command {
             reboot::run_command(site, node, command).await?;
+            site.events
+                .note(format!("{}: the command succeeded", node.name));
         }
         reboot::boot_id(site, node).await
     };

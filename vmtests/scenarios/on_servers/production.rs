@@ -262,7 +262,7 @@ pub fn a_master_is_replaced_without_local_state(servers: &Servers) -> Result {
     is_well(servers)
 }
 
-/// A failing command reboots nothing. The real run is killed once, and resumes.
+/// A failing command reboots nothing. The real run is killed while a node is drained and while one is down, and resumes.
 pub fn every_node_reboots_and_no_request_fails(servers: &Servers) -> Result {
     const NODES: [usize; 5] = [1, 3, 4, 5, 6];
     const REBOOT: &str = "reboot --run 'echo $((6 * 7)) >>/root/patched'";
@@ -288,14 +288,19 @@ pub fn every_node_reboots_and_no_request_fails(servers: &Servers) -> Result {
         )?;
         equal(servers.get("nodes", "..unschedulable")?, "")?;
         equal(boots()?, before.clone())?;
-        let mut first = Background::start(servers.command(REBOOT)?)?;
+        let kill_when = |line: &str, condition: &str| {
+            let mut run = Background::start(servers.command(line)?)?;
+            eventually_within(Duration::from_secs(300), || match run.is_running() {
+                true => servers.shell(condition).map(drop),
+                false => Ok(()),
+            })?;
+            expect(run.is_running(), run.printed()?)?;
+            run.kill()
+        };
+        let lacks_dns = "regent kubectl --namespace kube-system get pods --selector k8s-app=kube-dns | grep Pending";
+        kill_when("reboot --run 'sleep 15'", lacks_dns)?;
         let is_second_down = "jq -e '.rebooting | .current and (.done | length == 1)' \"$REGENT_STATE\"/labs/*/lab.json";
-        eventually_within(Duration::from_secs(300), || match first.is_running() {
-            true => servers.shell(is_second_down).map(drop),
-            false => Ok(()),
-        })?;
-        expect(first.is_running(), first.printed()?)?;
-        first.kill()?;
+        kill_when(REBOOT, is_second_down)?;
         servers.refuses(REBOOT, 0, &["resuming: 2 of 5"]).map(drop)
     })?;
     expect(
