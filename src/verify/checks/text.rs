@@ -40,6 +40,11 @@ pub(crate) fn outage(check: &CheckReport) -> String {
     }
 }
 
+/// Whether some attempts kept failing while others succeeded, which the outage does not show.
+fn failed_beyond_outage(check: &CheckReport) -> bool {
+    check.outage_ms.is_some_and(|ms| check.degraded_ms > ms)
+}
+
 /// A check's result in a few words: `shop outage 1.20 s`, `db no outage`, `orders no outage with 2 of 90 records lost`.
 pub(crate) fn brief(check: &CheckReport) -> String {
     let outage = match check.outage_ms {
@@ -55,7 +60,7 @@ pub(crate) fn brief(check: &CheckReport) -> String {
             )
         }
         Some(ledger) => format!(" with {} records not checked", ledger.acknowledged),
-        None if check.fails_too_often() => {
+        None if check.fails_too_often() || failed_beyond_outage(check) => {
             format!(" with {:.0} % failed", check.failed_share * 100.0)
         }
         None => String::new(),
@@ -95,7 +100,7 @@ pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     let healed = verdict.phases.heal_ms();
     for check in checks {
         let name = &check.name;
-        if check.outage_ms.is_some_and(|ms| check.degraded_ms > ms) {
+        if failed_beyond_outage(check) {
             notes.push(format!(
                 "{name}: some attempts failed over {}, {:.0} % in the worst 30 s",
                 seconds(check.degraded_ms),

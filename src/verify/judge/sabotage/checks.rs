@@ -8,7 +8,7 @@ use crate::checks::fixture::{FIRST_RECORD, add, definition, failing};
 use crate::fixture::{TempDir, assert_contains, assert_passes, evidence, judged, matrix_of};
 use crate::{
     Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Verdict, compare, evaluate,
-    format_regressions, judge, report, series, series_is_within_budget, short_summary,
+    format_regressions, headline, judge, report, series, series_is_within_budget, short_summary,
 };
 
 /// The verdict of a run whose check `shop` is refused for this many milliseconds from the fault.
@@ -111,6 +111,7 @@ fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
     assert_eq!((check.outage_ms, check.failed_share), (Some(110.0), 0.25));
     let note = "shop: some attempts failed over 14.80 s, 25 % in the worst 30 s";
     assert_contains(&short_summary(&unlimited), note);
+    assert_contains(&headline(&unlimited), "shop outage 0.11 s with 25 % failed");
     let limited = judged(|e| {
         add(e, "shop", "http", half);
         definition(e).failures = Some("20%".parse().unwrap());
