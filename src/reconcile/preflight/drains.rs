@@ -78,7 +78,16 @@ fn warnings(inventory: &Inventory, scope: &Scope<'_>, node: &NodeName) -> Vec<St
         .iter()
         .filter(|it| it.has_scratch_space && it.pod.namespace != "kube-system");
     let with_scratch: Vec<_> = with_scratch.map(|it| it.pod.to_string()).collect();
+    // For a node that leaves, the data check looks at the files themselves.
+    let parted = match scope.leaving.contains_key(node) {
+        true => Vec::new(),
+        false => inventory.pods_parted_from_data(node.as_str()),
+    };
     let all = [
+        (
+            "unless the nodes share their hostPath volumes, these pods may restart elsewhere without their files:",
+            parted,
+        ),
         ("`drainTimeout` is shorter than the grace period of", slow),
         ("the drain discards the emptyDir volumes of", with_scratch),
     ];

@@ -62,6 +62,33 @@ impl Inventory {
         host_paths.chain(volumes).chain(static_pods).collect()
     }
 
+    /// The pods that a drain may start on another node, although they keep data in a `hostPath` of this one, as
+    /// `namespace/name`. The API does not show whether the nodes share that directory.
+    pub fn pods_parted_from_data(&self, node: &str) -> Vec<String> {
+        let (pods, here) = (self.pods_on(node), self.node(node));
+        let is_loose = |volume: &&PersistentVolume| {
+            let spec = volume.spec.as_ref();
+            spec.is_some_and(|it| it.node_affinity.is_none())
+        };
+        let loose = self.volumes.iter().filter(is_loose);
+        let claims = loose.filter_map(|volume| match self.volume_on(volume, &here, pods)?.kind {
+            DataKind::Volume { claim, .. } => claim,
+            _ => None,
+        });
+        let claims = Vec::from_iter(claims);
+        let is_parted = |pod: &&Pod| {
+            let mut claims = claims.iter().filter_map(|it| it.split_once('/'));
+            let mut others = self.nodes.iter();
+            pod.spec.as_ref().is_some_and(|spec| {
+                holds_user_data(pod)
+                    && (!data_paths(spec, false).is_empty() || claims.any(|it| mounts(pod, it)))
+                    && others.any(|it| it.metadata.name != here.metadata.name && selects(spec, it))
+            })
+        };
+        let parted = self.evicted_from(node).filter(is_parted);
+        parted.map(|pod| qualified(&pod.metadata)).collect()
+    }
+
     /// The `hostPath` volumes of the node's pods, and of workloads that may have run there before.
     fn host_paths_on(&self, node: &Node, pods: &[Pod]) -> Vec<LocalData> {
         let mut found = BTreeMap::<Utf8PathBuf, (Vec<String>, Confidence)>::new();
@@ -264,6 +291,34 @@ mod tests {
             pod["spec"]["volumes"] = json!([{ "persistentVolumeClaim": { "claimName": claim } }]);
             let found = on_w1(&[pod, volume(source, "Bound", None)]);
             assert_eq!(found == [Certain], is_here, "{source} {namespace}/{claim}");
+        }
+    }
+
+    #[test]
+    fn a_drain_parts_a_pod_from_its_host_path_unless_it_is_tied_to_the_node() {
+        let host = "kubernetes.io/hostname";
+        let claim = json!({ "name": "db", "persistentVolumeClaim": { "claimName": "data" } });
+        let path = |path| json!({ "name": "db", "hostPath": { "path": path } });
+        let (pinned, tied) = (
+            term("matchExpressions", host, "In", &["w1"]),
+            json!({ host: "w1" }),
+        );
+        for (mounted, source, term, selector, is_parted) in [
+            (&claim, "hostPath", None, json!(null), true),
+            (&claim, "hostPath", pinned, json!(null), false),
+            (&claim, "nfs", None, json!(null), false),
+            (&path("/srv/db"), "nfs", None, json!(null), true),
+            (&path("/srv/db"), "nfs", None, tied, false),
+            (&path("/var/log"), "hostPath", None, json!(null), false),
+        ] {
+            let mut pod = pod("db-0", "w1", "StatefulSet");
+            let mounts = json!([{ "name": "db", "mountPath": "/db" }]);
+            pod["spec"]["containers"] = json!([{ "name": "db", "volumeMounts": mounts }]);
+            pod["spec"]["volumes"] = json!([mounted]);
+            pod["spec"]["nodeSelector"] = selector;
+            let objects = [pod, volume(source, "Bound", term)];
+            let parted = inventory(&objects).pods_parted_from_data("w1");
+            assert_eq!(parted == ["shop/db-0"], is_parted, "{objects:?}");
         }
     }
 
