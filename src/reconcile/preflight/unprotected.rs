@@ -26,7 +26,9 @@ pub(super) fn warnings(recorded: Option<&Plan>, wanted: &Plan) -> Vec<String> {
     let flags = &wanted.extra_args.api_server;
     if AUDIT_FLAGS.iter().any(|flag| flags.contains_key(*flag)) {
         warnings.push(
-            "audit events will have a pod's node as their source address; `user.extra` names the pod".to_owned(),
+            "pods will reach the API through their node's proxy, so audit events will have that node as their source \
+             address; `user.extra` names the pod"
+                .to_owned(),
         );
     }
     warnings
