@@ -3,6 +3,7 @@
 use regent_model::config::{KubernetesVersion, Versions};
 
 use crate::harness::prelude::*;
+use crate::harness::retry::Retries;
 use crate::scenarios::operations::{ONE, THREE};
 
 pub const IN_PLACE: &str = "upgrade: {strategy: in-place}\n";
@@ -152,12 +153,12 @@ pub fn every_built_version_survives_a_failover(lab: &Lab) -> Result {
 }
 
 pub fn one_cluster_is_upgraded_through_every_built_version(lab: &Lab) -> Result {
-    for (turn, version) in Versions::known().built.keys().enumerate() {
-        lab.write(&format!("{FIVE}kubernetes: {version}\n"))?;
-        match turn {
-            0 => lab.run_for_hours("up")?,
-            _ => upgrade_under_load(lab, *version, "join control plane m2")?,
-        }
+    let versions = Vec::from_iter(Versions::known().built.keys().copied());
+    let oldest = versions.first().ok_or("no built version")?;
+    lab.write(&format!("{FIVE}kubernetes: {oldest}\n"))?;
+    lab.run_for_hours("up")?;
+    for (old, new) in versions.iter().zip(&versions[1..]) {
+        upgrade_under_load(lab, [*old, *new], "join control plane m2")?;
     }
     lab.down()
 }
@@ -168,19 +169,36 @@ pub fn an_upgrade_in_place_passes_under_load(lab: &Lab) -> Result {
     lab.write(&format!("{FIVE}kubernetes: {old}\n{IN_PLACE}"))?;
     lab.run_for_hours("up")?;
     let before = members(lab)?;
-    lab.edit(&old.to_string(), &new.to_string())?;
-    upgrade_under_load(lab, new, "upgrade m2")?;
+    upgrade_under_load(lab, [old, new], "upgrade m2")?;
     equal(members(lab)?, before)?;
     lab.down()
 }
 
 /// Kills regent right after an action, while nodes have mixed versions, and then resumes. Besides each outage, their sum
 /// must stay within the budget of 2 s: each bad request of a probe counts for one period of the load.
-fn upgrade_under_load(lab: &Lab, version: KubernetesVersion, action: &str) -> Result {
-    lab.run_for_hours("store build")?;
-    let verdict = lab.passes_during(&format!(
-        "REGENT_FAILPOINT='{action}/after' regent up\nexec regent up"
-    ))?;
+///
+/// An upgrade cannot be run twice, so a void run is repeated from a snapshot.
+fn upgrade_under_load(lab: &Lab, versions: [KubernetesVersion; 2], action: &str) -> Result {
+    let [old, new] = versions.map(|it| it.to_string());
+    let script = format!("REGENT_FAILPOINT='{action}/after' regent up\nexec regent up");
+    let mut retries = Retries::default();
+    lab.run("snapshot save old")?;
+    let verdict = loop {
+        lab.edit(&old, &new)?;
+        lab.run_for_hours("store build")?;
+        let verdict = lab.verdict(&format!("verify --during {}", quote(&script)))?;
+        let ruling = serde_json::from_value(verdict["verdict"].clone())?;
+        if !retries.again(ruling, &verdict["reasons"]) {
+            break verdict;
+        }
+        lab.edit(&new, &old)?;
+        lab.run("snapshot restore old")?;
+    };
+    lab.run("snapshot rm old")?;
+    expect(
+        verdict["verdict"] == "pass",
+        format_args!("a pass: {}", verdict["reasons"]),
+    )?;
     let rate = verdict["load"]["rate_hz"].as_f64().ok_or("no rate")?;
     for probe in verdict["probes"].as_object().ok_or("no probes")?.values() {
         let bad: f64 = ["failed", "slow"]
@@ -192,7 +210,7 @@ fn upgrade_under_load(lab: &Lab, version: KubernetesVersion, action: &str) -> Re
             format_args!("at most 2 s of bad requests: {probe}"),
         )?;
     }
-    runs(lab, &version.to_string(), 5)?;
+    runs(lab, &new, 5)?;
     lab.is_unchanged()
 }
 
