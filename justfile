@@ -89,8 +89,7 @@ mutants *ARGS:
 # Format and lints: Rust, shell and Go
 check:
     cargo fmt --all --check
-    .ci/lint
-    cargo clippy --locked --workspace --all-targets -- -D warnings
+    .ci/lint & cargo clippy --locked --workspace --all-targets -- -D warnings; clippy=$?; wait $! && exit $clippy
 
 # The search for an order of calls beside porcupine's, on the same histories: generated ones, and those of evidence directories
 porcupine *EVIDENCE:
