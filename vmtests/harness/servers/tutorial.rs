@@ -1,8 +1,11 @@
 //! Servers with an existing kubeadm cluster, created by the script `rack/tutorial`: conda-forge's kubeadm and kubelet,
 //! Debian's containerd, and Flannel. They pull every image from the registry on the rack's switch.
 
+use std::thread;
+
 use camino::{Utf8Path, Utf8PathBuf};
 
+use super::upstream::addon_images;
 use super::{Servers, VERSION};
 use crate::harness::check::Result;
 use crate::harness::rack::systems::{DEBIAN, WITH_CONTAINERD};
@@ -42,7 +45,12 @@ impl Servers {
     ) -> Result<Self> {
         let mut systems = vec![&DEBIAN; count];
         systems[..prepared].fill(&WITH_CONTAINERD);
-        Self::start(workspace, &systems)?.with_mirror(versions)
+        // Installing a system uses one core. `with_mirror` reports a build that has failed.
+        let servers = thread::scope(|scope| {
+            scope.spawn(|| drop(addon_images()));
+            Self::start(workspace, &systems)
+        });
+        servers?.with_mirror(versions)
     }
 
     /// Does what the servers' owner did before regent came, and which a resumed journey must not repeat.

@@ -1,5 +1,6 @@
 //! The registry and the download mirror on the rack's switch, where they outlive every server.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 
@@ -40,6 +41,18 @@ pub(super) struct Release {
     pub(super) etcd: Utf8PathBuf,
 }
 
+/// Builds the add-ons' images unless the store has them. Returns each reference with its archive.
+pub(super) fn addon_images() -> Result<BTreeMap<String, Utf8PathBuf>> {
+    let mut spec = ClusterSpec::new("rack".parse()?);
+    (spec.network.cni, spec.addons.storage) = (PodNetwork::Flannel, true);
+    let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+    Ok(image::realise_addons(
+        &store::path(),
+        &plan,
+        &Events::none(),
+    )?)
+}
+
 impl Servers {
     /// Like `with_mirror`. Host nodes on the servers that exist now can also pull from the registry.
     pub fn with_registry(self, versions: &[&str]) -> Result<Self> {
@@ -51,11 +64,7 @@ impl Servers {
     /// Starts the registry, with BusyBox and Flannel, and mirrors these releases of Kubernetes. With a release, regent takes
     /// everything from the mirror.
     pub fn with_mirror(mut self, versions: &[&str]) -> Result<Self> {
-        let mut spec = ClusterSpec::new("rack".parse()?);
-        (spec.network.cni, spec.addons.storage) = (PodNetwork::Flannel, true);
-        let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
-        let addons = image::realise_addons(&store::path(), &plan, &Events::none())?;
-
+        let addons = addon_images()?;
         let files = MirrorFiles::open()?;
         let registry = files.registry(Options {
             namespace: Some(self.rack.network()?),
